@@ -6,15 +6,10 @@ import { CriticalSection } from '../test/checker/critical-section.ts';
 import { eventually } from '../test/harness/eventually.ts';
 import { canCutLinks } from '../test/harness/loopback.ts';
 import { type GroupOptions, type NodeFault, NodeGroup } from '../test/harness/node-group.ts';
-import {
-  acquireContended,
-  type ContractCheck,
-  type ContractContext,
-  contractOf,
-} from './contract.ts';
+import { type ContractCheck, type ContractContext, contractOf } from './contract.ts';
 import { runWithDoctor } from './doctor-check.ts';
 import { survivesFault } from './failover-contract.ts';
-import { type Endpoint, type LockClient, type LockSession, pollMs } from './lock-client.ts';
+import { type LockClient, type LockSession, pollMs } from './lock-client.ts';
 import { findToken, openObserver } from './lock-observer.ts';
 import { ReleaseCheck } from './lost-releases.ts';
 import { targetArgs, targetKind } from './target.ts';
@@ -111,19 +106,6 @@ function withOneAddress(client: LockClient): LockClient {
   return { ...client, name: `${client.name} with one address of a cluster,` };
 }
 
-/**
- * Tests a Redlock library that requests each lock from every node, in a database per node.
- *
- * @param checks replaces the checks that are not part of the contract
- */
-export function describeRedlock(
-  client: LockClient,
-  checks: readonly ClusterCheck[] = [transferCheck, crashCheck],
-): void {
-  const name = `${client.name} with an address and a database per node,`;
-  describeOnCluster({ ...client, name }, { isRedlock: true, checks });
-}
-
 /** The negative control for the crash check, which must report this failure. */
 export function describeBrokenOnCluster(client: LockClient, failure: string): void {
   const run = async (context: ClusterContext): Promise<void> => {
@@ -156,7 +138,6 @@ interface ClusterSuite {
   readonly args?: readonly string[];
   /** By default, there is one, so that scripts can use any keys. */
   readonly partitionCount?: number;
-  readonly isRedlock?: boolean;
   /** Puts proxies between the nodes. */
   readonly isCuttable?: boolean;
   readonly contract?: readonly ContractCheck[];
@@ -165,7 +146,7 @@ interface ClusterSuite {
 }
 
 function describeOnCluster(client: LockClient, suite: ClusterSuite): void {
-  const { checks, args = [], partitionCount = 1, isRedlock = false, isCuttable = false } = suite;
+  const { checks, args = [], partitionCount = 1, isCuttable = false } = suite;
   describe.skipIf(targetKind !== 'fencepost')(`${client.name} ${client.version}`, () => {
     let context: ClusterContext | undefined;
 
@@ -173,18 +154,8 @@ function describeOnCluster(client: LockClient, suite: ClusterSuite): void {
       const options = { partitionCount, isCuttable, args: [...targetArgs, ...args] };
       const group = await startCluster(options);
       const { host, port } = group.server(1);
-      const others = isRedlock
-        ? [2, 3].map((id) => ({ host, port: group.place(id).port, db: id }))
-        : [];
-      const endpoint = { host, port, ...(isRedlock && { db: 1 }) };
-      const observe = (each: Endpoint): Endpoint => ({ ...each, port: group.place(2).port });
-      context = {
-        client: { ...client, open: (first) => client.open(first, ...others) },
-        endpoint,
-        observer: await openObserver(observe(endpoint), others.map(observe)),
-        isRedlock,
-        group,
-      };
+      const observer = await openObserver({ host, port: group.place(2).port });
+      context = { client, endpoint: { host, port }, observer, group };
     });
 
     afterAll(() => context?.observer.close());
@@ -370,7 +341,7 @@ async function survivesOutage(context: ClusterContext, { role, fault }: Outage):
       try {
         const options = { ttlMs: crashTtlMs, waitMs };
         const validUntilMs = performance.now() + crashTtlMs;
-        const held = await acquireContended(context, session, contended, options);
+        const held = await session.acquire(contended, options);
         section.enter(visitor, undefined);
         await delay(pollMs);
         section.leave(visitor);
@@ -403,11 +374,8 @@ async function survivesOutage(context: ClusterContext, { role, fault }: Outage):
   expect(await group.replicas(3), 'the reply of the failed node').toEqual([]);
 }
 
-/** With a database per node, a lock has no single token, so its owner identifies the lease. */
-async function findLease({ client, observer, isRedlock }: ClusterContext, name: string) {
-  const key = client.storedKey?.(name) ?? name;
-  if (isRedlock === true) return (await observer.observe(key)).owner ?? undefined;
-  return findToken(await observer.call('KGET', key));
+async function findLease({ client, observer }: ClusterContext, name: string) {
+  return findToken(await observer.call('KGET', client.storedKey?.(name) ?? name));
 }
 
 /** Returns a new lock name in every partition. */

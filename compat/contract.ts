@@ -248,7 +248,7 @@ async function excludesContenders(context: ContractContext): Promise<void> {
  * expires. Therefore, a Redlock client makes separate attempts, at random intervals.
  */
 export async function acquireContended(
-  { isRedlock = false }: ContractContext,
+  { isRedlock = false }: Pick<ContractContext, 'isRedlock'>,
   session: LockSession | undefined,
   name: string,
   options: WaitOptions,

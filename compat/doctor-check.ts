@@ -50,7 +50,7 @@ export async function runWithDoctor<Context extends Examined>(
   const falseAlarms = findings.filter(({ kind }) => !possibleKinds.has(kind));
   const messages = falseAlarms.map(({ message }) => message).join(' ');
   expect(falseAlarms, `false alarms of the doctor: ${messages}`).toEqual([]);
-  if (check.hasLateHolder === true && client.extendsByAcquiring !== true) {
+  if (check.hasLateHolder === true && client.hidesLateHolder !== true) {
     expect(findings, 'the findings').toMatchObject([{ kind: 'late-holder', isSerious: true }]);
   }
 }

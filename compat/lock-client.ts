@@ -25,8 +25,8 @@ export interface LockClient {
   readonly lacksExtension?: boolean;
   /** Set if its locks never expire, which the doctor reports. */
   readonly lacksExpiry?: boolean;
-  /** Set if an extension is the same request as an acquisition, so a late one equals a retry. */
-  readonly extendsByAcquiring?: boolean;
+  /** Set if the doctor can't recognize a late holder from the library's requests. */
+  readonly hidesLateHolder?: boolean;
   /**
    * Set if the library reloads the slot map of a cluster only after a MOVED error, so that it can't
    * recover if the leader of all partitions crashes.
@@ -51,6 +51,8 @@ export interface LockSession {
   tryAcquireAll?(names: readonly string[], ttlMs: number): Promise<HeldLock | undefined>;
   /** Waits for the lock with the library's own mechanism. Rejects after `waitMs`. */
   acquire(name: string, options: WaitOptions): Promise<HeldLock>;
+  /** Draws from pottery's `NextID`. Returns undefined if it gets no majority. */
+  nextId?(name: string): Promise<number | undefined>;
   /** Waits for the requests in flight, if the library returns once a majority has replied. */
   settle?(): Promise<void>;
   close(): Promise<void>;

@@ -16,6 +16,7 @@ import type { Endpoint, HeldLock, LockClient, LockMode, LockSession } from './lo
  *   release  lock                           the same, or null if the library doesn't report it
  *   token    lock                           the token, or null; only for Redlock libraries
  *   convert  lock, isShared                 whether the lock has the new mode; only for Symfony
+ *   nextId   session, name                  the counter's next value, or null; only for pottery
  *   settle   session                        null, once no request is in flight; see `LockSession`
  *   close    session                        null
  *
@@ -70,6 +71,7 @@ interface DriverRequest {
     | 'release'
     | 'token'
     | 'convert'
+    | 'nextId'
     | 'settle'
     | 'close'
     | 'pipeline'
@@ -164,6 +166,10 @@ function openSession(driver: LockDriver, session: number): LockSession {
         throw new WaitEndedError(`the lock was not released within ${waitMs} ms`);
       }
       return held;
+    },
+    nextId: async (name) => {
+      const id = await driver.call({ call: 'nextId', session, name });
+      return typeof id === 'number' ? id : undefined;
     },
     settle: async () => {
       await driver.call({ call: 'settle', session });

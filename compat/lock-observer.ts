@@ -11,12 +11,14 @@ export interface ObservedLock {
   readonly owner: string | null;
   /** The reply to PTTL: -1 if the key has no expiry, and -2 if it doesn't exist. */
   readonly ttlMs: number;
-  /** Undefined if the target has no fencing tokens, and with Redlock. */
+  /** Undefined if the target has no fencing tokens. */
   readonly token: number | undefined;
 }
 
 export interface LockObserver {
   observe(key: string): Promise<ObservedLock>;
+  /** Returns the key's state in each of the observer's databases. */
+  observeCopies(key: string): Promise<readonly ObservedLock[]>;
   /** Increments a counter in several steps, so concurrent calls lose increments. */
   countUp(key: string): Promise<void>;
   readCount(key: string): Promise<number>;
@@ -32,9 +34,10 @@ export async function openObserver(
 ): Promise<LockObserver> {
   const redis = await connect(endpoint);
   const connections = [redis, ...(await Promise.all(others.map(connect)))];
+  const observeCopies = (key: string) => Promise.all(connections.map((each) => observe(each, key)));
   return {
-    observe: async (key) =>
-      heldByMajority(await Promise.all(connections.map((connection) => observe(connection, key)))),
+    observe: async (key) => heldByMajority(await observeCopies(key)),
+    observeCopies,
     countUp: async (key) => {
       const count = Number((await redis.get(key)) ?? '0');
       await redis.ping();
@@ -68,29 +71,36 @@ async function observe(redis: Redis, key: string): Promise<ObservedLock> {
 
 /**
  * Returns the lock as Redlock defines it: an owner holds it as long as a majority of the databases
- * contains it. The others may lag behind, because the library doesn't wait for them. Each database
- * grants its own tokens, so they can't be compared.
+ * contains it. The others may lag behind, because the library doesn't wait for them. The token is
+ * that of the copy that completed the majority. It is computed here to check `KGET … DATABASES`.
  */
 function heldByMajority(seen: readonly ObservedLock[]): ObservedLock {
   const [only] = seen;
   if (only !== undefined && seen.length === 1) return only;
   const quorum = Math.floor(seen.length / 2) + 1;
   for (const { owner } of seen) {
-    const ttls = seen.filter((lock) => lock.owner === owner).map(({ ttlMs }) => ttlMs);
-    const ttlMs = ttls.sort((left, right) => right - left)[quorum - 1];
-    if (ttlMs !== undefined) return { owner, ttlMs, token: undefined };
+    const copies = seen.filter((lock) => lock.owner === owner);
+    const ttlMs = copies.map((copy) => copy.ttlMs).sort((left, right) => right - left)[quorum - 1];
+    const tokens = copies.flatMap(({ token }) => token ?? []).sort((left, right) => left - right);
+    if (owner !== null && ttlMs !== undefined) return { owner, ttlMs, token: tokens[quorum - 1] };
   }
   return { owner: null, ttlMs: -2, token: undefined };
 }
 
-/** Symfony stores the owners of a lock in a sorted set. */
+/** Symfony stores the owners of a lock in a sorted set, and Redisson in a hash. */
 async function readOwner(redis: Redis, key: string): Promise<string | null> {
   try {
     return await redis.get(key);
   } catch (failure) {
     if (!String(failure).includes('WRONGTYPE')) throw failure;
-    return (await redis.zrange(key, 0, -1)).join(' ') || null;
+    const owners = await redis.zrange(key, 0, -1).catch(() => readThreads(redis, key));
+    return owners.sort().join(' ') || null;
   }
+}
+
+/** Redisson's owners are `client:thread`. RedissonRedLock has a different client for each copy. */
+async function readThreads(redis: Redis, key: string): Promise<string[]> {
+  return (await redis.hkeys(key)).map((owner) => owner.slice(owner.indexOf(':') + 1));
 }
 
 /** Returns the token in a reply to KGET. Over RESP2, names and values alternate. */

@@ -11,8 +11,11 @@ import { Rivals, rivalTtlMs } from './rivals.ts';
 import { targetArgs, targetKind } from './target.ts';
 
 /*
- * Tests a Redlock library that is given the Redlock port of every node. As with `fencepost dev`,
- * the nodes have no other setting. The library's requests must add up to one lease with one token.
+ * Tests a Redlock library that is given the address of every node. As with `fencepost dev`, the
+ * nodes have no setting for locks. On the Redlock ports, the library's requests must add up to one
+ * lease with one token. With a database for each address, node n stores a copy in database n, and a
+ * majority of the copies is the lock.
+ *
  * Node 1 never fails, because the observer and `readToken` use it.
  */
 
@@ -39,10 +42,11 @@ export interface ListContext {
   readonly group: NodeGroup;
   /** The library's list. */
   readonly endpoints: readonly [Endpoint, ...Endpoint[]];
+  readonly hasDatabases: boolean;
   readonly observer: LockObserver;
 }
 
-interface Fault {
+export interface Fault {
   readonly name: string;
   readonly kind: 'killed' | 'frozen';
   readonly nodeIds: readonly number[];
@@ -57,6 +61,7 @@ const faultsOfOneNode: readonly Fault[] = [
   { ...frozenFollower, kind: 'killed' },
   killedLeader,
 ];
+export const databaseFaults: readonly Fault[] = [{ ...killedLeader, kind: 'frozen' }, killedLeader];
 const twoKilled: Fault = { ...killedLeader, name: 'a follower and the leader', nodeIds: [2, 4] };
 
 const host = '127.0.0.1';
@@ -92,20 +97,70 @@ export function describeListOfClientPorts(
   describeList(client, options, { nodeCount: 3, faults: [], usesClientPorts: true, args });
 }
 
+/**
+ * Tests a list with a database for each address. The contract and the faults use the client ports,
+ * and the basic checks also use the Redlock ports.
+ */
+export function describeDatabaseList(client: LockClient, options: ListOptions = {}): void {
+  describeList(client, options, { ...databaseSuite(client), usesClientPorts: true });
+}
+
+/** The same with the ports exchanged, on nodes whose client ports always announce a cluster. */
+export function describeDatabaseListInClusterMode(
+  client: LockClient,
+  options: ListOptions = {},
+): void {
+  const args = ['--cluster-enabled', 'yes'];
+  describeList(client, options, { ...databaseSuite(client), args });
+}
+
+/** Runs `work` during the fault, and checks that the fault happened. Killed nodes stay down. */
+export async function duringFault(
+  group: NodeGroup,
+  { kind, nodeIds, leader }: Fault,
+  work: () => Promise<void>,
+): Promise<void> {
+  expect(await group.leader(), 'the leader before the fault').toBe(leader);
+  const frozen = kind === 'frozen' ? nodeIds.map((id) => group.server(id)) : [];
+  for (const server of frozen) server.signal('SIGSTOP');
+  if (kind === 'killed') await Promise.all(nodeIds.map((id) => group.end(id, 'SIGKILL')));
+  try {
+    const replies = Promise.all(nodeIds.map((id) => group.replicas(id)));
+    await work();
+    expect((await replies).flat(), 'the replies of the failed nodes').toEqual([]);
+  } finally {
+    for (const server of frozen) server.signal('SIGCONT');
+  }
+}
+
+/** Returns the list with a timeout for the frozen nodes. The others may be slow, but must reply. */
+export function listForFault({ endpoints }: ListContext, fault: Fault): ListContext['endpoints'] {
+  return mapList(endpoints, (endpoint, id) =>
+    fault.kind === 'frozen' && fault.nodeIds.includes(id) ? { ...endpoint, timeoutMs } : endpoint,
+  );
+}
+
+function databaseSuite(client: LockClient): ListSuite {
+  const contract = contractChecks(client);
+  return { nodeCount: 3, hasDatabases: true, faults: databaseFaults, contract };
+}
+
 interface ListSuite {
   readonly nodeCount: number;
   readonly faults: readonly Fault[];
   readonly contract?: readonly ListCheck[];
+  readonly hasDatabases?: boolean;
   readonly usesClientPorts?: boolean;
   readonly args?: readonly string[];
 }
 
 function describeList(client: LockClient, options: ListOptions, suite: ListSuite): void {
   const { nodeCount, faults, contract = [], usesClientPorts = false, args = [] } = suite;
-  const ports = usesClientPorts ? 'client ports' : 'Redlock ports';
-  const title = `${client.name} with a list of ${nodeCount} ${ports}, ${client.version}`;
+  const { hasDatabases = false } = suite;
+  const list = `${nodeCount} ${portsName(usesClientPorts)}${hasDatabases ? ' and databases' : ''}`;
+  const title = `${client.name} with a list of ${list}, ${client.version}`;
   const checks = [
-    ...listChecks,
+    ...(hasDatabases ? databaseChecks(usesClientPorts) : listChecks),
     ...(options.takesSeveralKeys === true ? [severalKeysCheck] : []),
     ...(options.checks ?? []),
     ...contract,
@@ -122,11 +177,14 @@ function describeList(client: LockClient, options: ListOptions, suite: ListSuite
         nodeCount,
         partitionCount: 1,
         args: [...targetArgs, ...args],
-        flagsOf: (port) => (usesClientPorts ? [] : ['--redlock-port', String(port)]),
+        flagsOf: (port) =>
+          usesClientPorts && !hasDatabases ? [] : ['--redlock-port', String(port)],
       });
       await warmUp(group);
-      const observer = await openObserver({ host, port: group.portOf(1) });
-      context = { client, options, group, endpoints: listOf(group, usesClientPorts), observer };
+      const endpoints = listOf(group, { usesClientPorts, hasDatabases });
+      const [first, ...others] = throughOneNode({ group, endpoints, hasDatabases }, 1);
+      const observer = await openObserver(first, others);
+      context = { client, options, group, endpoints, hasDatabases, observer };
     });
 
     beforeEach(() => restartKilled(context.group));
@@ -159,12 +217,36 @@ async function warmUp(group: NodeGroup): Promise<void> {
   await Promise.all(group.ids.map(useNode));
 }
 
-function listOf(group: NodeGroup, usesClientPorts: boolean): ListContext['endpoints'] {
+function portsName(usesClientPorts: boolean): string {
+  return usesClientPorts ? 'client ports' : 'Redlock ports';
+}
+
+function listOf(
+  group: NodeGroup,
+  { usesClientPorts, hasDatabases }: Pick<ListSuite, 'usesClientPorts' | 'hasDatabases'>,
+): ListContext['endpoints'] {
   const endpointOf = (id: number): Endpoint => ({
     host,
     port: usesClientPorts ? group.portOf(id) : group.sparePortOf(id),
+    ...(hasDatabases && { db: id }),
   });
   return [endpointOf(1), ...group.ids.slice(1).map(endpointOf)];
+}
+
+/** Returns a node's client port: once for each database, as behind a load balancer, or else once. */
+function throughOneNode(
+  { group, endpoints, hasDatabases }: Pick<ListContext, 'group' | 'endpoints' | 'hasDatabases'>,
+  id: number,
+): ListContext['endpoints'] {
+  const port = group.portOf(id);
+  return hasDatabases ? mapList(endpoints, (each) => ({ ...each, port })) : [{ host, port }];
+}
+
+function mapList(
+  [first, ...others]: ListContext['endpoints'],
+  change: (endpoint: Endpoint, nodeId: number) => Endpoint,
+): ListContext['endpoints'] {
+  return [change(first, 1), ...others.map((each, at) => change(each, at + 2))];
 }
 
 async function restartKilled(group: NodeGroup): Promise<void> {
@@ -182,6 +264,19 @@ const listChecks: readonly ListCheck[] = [
   { name: 'excludes KLOCK, and is excluded by it', run: excludesKlock },
   { name: 'takes turns with other lists and a client of one client port', run: takesTurns },
 ];
+
+function databaseChecks(usesClientPorts: boolean): readonly ListCheck[] {
+  const basic: readonly ListCheck[] = [
+    { name: 'holds a copy in each database, with one token, while leaders move', run: holdsCopies },
+    { name: 'takes turns with other lists, one of which uses a single node', run: takesTurns },
+  ];
+  const otherPorts = { usesClientPorts: !usesClientPorts, hasDatabases: true };
+  const onOtherPorts = ({ name, run }: ListCheck): ListCheck => ({
+    name: `on the ${portsName(!usesClientPorts)}, also ${name}`,
+    run: (context) => run({ ...context, endpoints: listOf(context.group, otherPorts) }),
+  });
+  return [...basic, ...basic.map(onOtherPorts)];
+}
 
 const severalKeysCheck: ListCheck = { name: 'takes several keys, or none', run: takesSeveralKeys };
 
@@ -223,6 +318,28 @@ async function holdsOneLease(context: ListContext, session: LockSession): Promis
   expect(await held.readToken?.()).toBeUndefined();
   const history = [await observer.call('KHISTORY', key)].flat(2);
   expect(history.filter((field) => field === 'granted')).toHaveLength(1);
+}
+
+async function holdsCopies(context: ListContext): Promise<void> {
+  const { group, observer } = context;
+  const { name, key } = newLock(context);
+  const held = await takeFree(await open(context), name);
+  expect(await databasesWith(context, key)).toEqual([1, 2, 3]);
+  expect(await group.ask(1, 'EXISTS', key), 'the key in database 0').toBe(0);
+  const { token } = await observer.observe(key);
+  expect(token).toBeGreaterThan(0);
+  const follower = ((await group.leader()) % group.ids.length) + 1;
+  expect(await observer.call('FENCEPOST', 'TRANSFER', 'ALL', String(follower))).toBe('OK');
+  await expectExtension(context, held, key);
+  expect(await held.readToken?.()).toBe(token);
+  expect(await held.release(), 'the release').not.toBe(false);
+  expect(await held.readToken?.()).toBeUndefined();
+  await expect.poll(() => databasesWith(context, key)).toEqual([]);
+}
+
+async function databasesWith({ observer }: ListContext, key: string): Promise<readonly number[]> {
+  const copies = await observer.observeCopies(key);
+  return copies.flatMap(({ owner }, at) => (owner === null ? [] : [at + 1]));
 }
 
 async function expectExtension(context: ListContext, held: HeldLock, key: string): Promise<void> {
@@ -292,7 +409,8 @@ async function takesSeveralKeys(context: ListContext): Promise<void> {
 async function takesTurns(context: ListContext): Promise<void> {
   const { name, key } = newLock(context);
   const rivals = await startRivals(context, name);
-  await Promise.all([rivals.untilServed(runsAllFaults ? 20 : 8), rivals.untilOneAddressIsServed()]);
+  const turnCount = runsAllFaults && !context.hasDatabases ? 20 : 8;
+  await Promise.all([rivals.untilServed(turnCount), rivals.untilOneAddressIsServed()]);
   await rivals.stop();
   expect(rivals.violations).toEqual([]);
   expect(rivals.failures).toEqual([]);
@@ -301,23 +419,25 @@ async function takesTurns(context: ListContext): Promise<void> {
 
 /** One client holds a lock throughout the fault, while rivals compete for another one. */
 async function survivesFault(context: ListContext, fault: Fault): Promise<void> {
-  const { group, observer } = context;
+  const { group, observer, options, hasDatabases } = context;
   expect(await observer.call('FENCEPOST', 'TRANSFER', 'ALL', String(fault.leader))).toBe('OK');
-  const [kept, contended] = [newLock(context), newLock(context)];
+  const [kept, contended, job] = [newLock(context), newLock(context), newLock(context)];
+  const endpoints = listForFault(context, fault);
+  const worker = hasDatabases ? await open({ ...context, endpoints }) : undefined;
   const session = await open(context);
   const held = await takeFree(session, kept.name);
   const { token } = await observer.observe(kept.key);
   const rivals = await startRivals(context, contended.name, fault);
   await rivals.untilServed();
-  if (fault.kind === 'killed') {
-    await Promise.all(fault.nodeIds.map((id) => group.end(id, 'SIGKILL')));
+  const isBlocked = fault.kind === 'frozen' && (options.needsAllServers || options.lacksTimeout);
+  await duringFault(group, fault, async () => {
+    if (isBlocked) return await rivals.untilOneAddressIsServed();
     await rivals.untilServed();
-    await group.leaders();
-    await holdsOneLease(context, session);
-  } else {
-    await whileFrozen(context, fault, rivals);
-    await rivals.untilServed(runsAllFaults ? 10 : 4);
-  }
+    if (fault.kind === 'killed') await group.leaders();
+    if (worker !== undefined) await holdsMajority(context, worker, job);
+    else if (fault.kind === 'killed') await holdsOneLease(context, session);
+  });
+  if (fault.kind === 'frozen') await rivals.untilServed(runsAllFaults ? 10 : 4);
   await rivals.stop();
   expect(rivals.violations).toEqual([]);
   await expectExpiry(context, contended.key, rivalTtlMs);
@@ -326,28 +446,38 @@ async function survivesFault(context: ListContext, fault: Fault): Promise<void> 
   await expectExtension(context, held, kept.key);
   expect(await held.release(), 'the release').not.toBe(false);
   expect((await observer.observe(kept.key)).owner).toBeNull();
+  if (!hasDatabases) return;
+  const unreachable = fault.kind === 'killed' ? fault.nodeIds : [];
+  await expect.poll(() => databasesWith(context, kept.key)).toEqual(unreachable);
+  // A resumed node may run the job's acquisition after its release, but one copy blocks no client.
+  await takeFree(session, job.name);
 }
 
-async function whileFrozen(context: ListContext, fault: Fault, rivals: Rivals): Promise<void> {
-  const { group, options } = context;
-  for (const id of fault.nodeIds) group.server(id).signal('SIGSTOP');
-  try {
-    const isBlocked = options.needsAllServers === true || options.lacksTimeout === true;
-    await (isBlocked ? rivals.untilOneAddressIsServed() : rivals.untilServed());
-  } finally {
-    for (const id of fault.nodeIds) group.server(id).signal('SIGCONT');
-  }
+/** Runs a job with a long lease while node 2 is down. It must leave no copy behind. */
+async function holdsMajority(
+  context: ListContext,
+  session: LockSession,
+  { name, key }: NewLock,
+): Promise<void> {
+  const held = await takeFree(session, name);
+  expect(await databasesWith(context, key)).toEqual([1, 3]);
+  expect(await held.readToken?.()).toBe((await context.observer.observe(key)).token);
+  expect(await held.release(), 'the release').not.toBe(false);
+  expect(await databasesWith(context, key), 'the copies left behind').toEqual([]);
 }
 
 async function startRivals(context: ListContext, name: string, fault?: Fault): Promise<Rivals> {
-  const [first, ...others] = context.endpoints;
-  const limit = (endpoint: Endpoint): Endpoint =>
-    fault?.kind === 'frozen' ? { ...endpoint, timeoutMs } : endpoint;
-  const endpoints = [limit(first), ...others.map(limit)] as const;
+  const { observer, hasDatabases } = context;
+  const endpoints = mapList(context.endpoints, (endpoint) =>
+    fault?.kind === 'frozen' ? { ...endpoint, timeoutMs } : endpoint,
+  );
   const rival = { ...context, options: { ...context.options, returnsAtMajority: false } };
   const key = context.client.storedKey?.(name) ?? name;
   const releases = new ReleaseCheck({
-    findLease: async () => findToken(await context.observer.call('KGET', key)),
+    findLease: async () =>
+      hasDatabases
+        ? (await observer.observe(key)).token
+        : findToken(await observer.call('KGET', key)),
     // One timeout is that of the frozen node. After two, the client may have had no majority.
     ...(fault?.kind === 'frozen' && { releaseMsMax: 2 * timeoutMs }),
   });
@@ -363,12 +493,16 @@ async function startRivals(context: ListContext, name: string, fault?: Fault): P
 }
 
 /** Requests that were lost or late may keep a lock, but only for its time to live. */
-async function expectExpiry({ observer }: ListContext, key: string, ttlMs: number): Promise<void> {
-  const lock = await observer.observe(key);
-  expect(lock.ttlMs).not.toBe(-1);
-  expect(lock.ttlMs).toBeLessThanOrEqual(ttlMs);
+async function expectExpiry(context: ListContext, key: string, ttlMs: number): Promise<void> {
+  const { observer } = context;
+  const copies = await observer.observeCopies(key);
+  for (const copy of copies) {
+    expect(copy.ttlMs).not.toBe(-1);
+    expect(copy.ttlMs).toBeLessThanOrEqual(ttlMs);
+  }
+  if (context.hasDatabases) return await expect.poll(() => databasesWith(context, key)).toEqual([]);
   const token = await observer.call('KLOCK', key, randomUUID(), '1', 'WAIT', String(waitMs));
-  expect(token).toBeGreaterThan(lock.token ?? 0);
+  expect(token).toBeGreaterThan(copies[0]?.token ?? 0);
 }
 
 /** Opens a session that closes when the test ends. */
@@ -380,7 +514,7 @@ async function open({ client, endpoints, options }: ListContext): Promise<LockSe
 
 /** Opens a session whose only address is the client port of a node. */
 function openClientPort(context: ListContext, id: number): Promise<LockSession> {
-  return open({ ...context, endpoints: [{ host, port: context.group.portOf(id) }] });
+  return open({ ...context, endpoints: throughOneNode(context, id) });
 }
 
 /**
@@ -403,7 +537,12 @@ function isExtendedByCaller({ lacksExtension, extendsAutomatically }: LockClient
   return lacksExtension !== true && extendsAutomatically !== true;
 }
 
-function newLock({ client }: ListContext): { readonly name: string; readonly key: string } {
+interface NewLock {
+  readonly name: string;
+  readonly key: string;
+}
+
+function newLock({ client }: ListContext): NewLock {
   const name = `compat:${randomUUID()}`;
   return { name, key: client.storedKey?.(name) ?? name };
 }

@@ -35,7 +35,7 @@ interface RedlockLibrary<Redis> {
 
 /** The methods that all versions of ioredis have in common. */
 interface RedisConnection {
-  readonly options: { commandTimeout?: number | undefined };
+  readonly options: { commandTimeout?: number | undefined; readonly db?: number | undefined };
   on(event: 'error', listener: () => void): unknown;
   connect(): Promise<void>;
   call(name: string, ...args: string[]): Promise<unknown>;
@@ -125,11 +125,17 @@ export async function connectToAll<Redis extends RedisConnection>(
 
 /** Asks the first server for the token of this owner. */
 export async function readToken(
-  [redis]: readonly RedisConnection[],
+  servers: readonly RedisConnection[],
   key: string,
   owner: string,
 ): Promise<number | undefined> {
-  return findToken(await redis?.call('KGET', key, 'OWNER', owner));
+  const databases = databasesOption(servers.map(({ options }) => options.db));
+  return findToken(await servers[0]?.call('KGET', key, 'OWNER', owner, ...databases));
+}
+
+/** Returns the last arguments of `KGET` for a list, which are none if it uses only database 0. */
+export function databasesOption(databases: readonly (number | undefined)[]): readonly string[] {
+  return databases.some(Boolean) ? ['DATABASES', ...databases.map(String)] : [];
 }
 
 /** Closes the connections, even if a server has crashed. */

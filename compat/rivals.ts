@@ -26,6 +26,7 @@ export interface RivalOptions {
   readonly name: string;
   /** Sessions that request the lock from every node. */
   readonly lists: readonly LockSession[];
+  /** A session that uses only a node that never fails. */
   readonly oneAddress: LockSession;
   readonly extendsLocks: boolean;
   readonly releases: ReleaseCheck;

@@ -1,11 +1,11 @@
-import {
-  describeClusterClient,
-  describeForwardedClient,
-  describeRedlock,
-} from '../cluster-suite.ts';
+import { describeClusterClient, describeForwardedClient } from '../cluster-suite.ts';
 import { describeLockClient } from '../contract-suite.ts';
 import type { LockClient } from '../lock-client.ts';
-import { describeRedlockList } from '../redlock-list-suite.ts';
+import {
+  describeDatabaseList,
+  describeDatabaseListInClusterMode,
+  describeRedlockList,
+} from '../redlock-list-suite.ts';
 import { buildGoDriver, goClient, inClusterMode } from './go-client.ts';
 
 /* Tests lock libraries for Go. */
@@ -17,8 +17,11 @@ if (buildGoDriver()) {
   // With go-redis' ClusterClient, redsync can take a minute to recover from a crashed leader: its
   // short timeouts interrupt the attempts to connect after which go-redis reloads the slot map.
   const redsync = describeGo('redsync', 'github.com/go-redsync/redsync/v4');
-  describeRedlock(redsync);
+  describeDatabaseList(redsync);
+  describeDatabaseListInClusterMode(redsync);
   describeRedlockList(redsync);
+  const failingFast = goClient('redsync-fail-fast', 'github.com/go-redsync/redsync/v4');
+  describeDatabaseList(failingFast, { returnsAtMajority: true });
 
   const redislock = describeGo('redislock', 'github.com/bsm/redislock');
   describeClusterClient(inClusterMode(redislock));

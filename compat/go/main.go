@@ -35,6 +35,12 @@ type tokenReader interface {
 	token() (any, error)
 }
 
+// settler is a session of a library that returns once a majority has replied.
+type settler interface {
+	// settle waits for the requests in flight.
+	settle()
+}
+
 type endpoint struct {
 	Host string
 	Port int
@@ -61,11 +67,12 @@ const poll = 10 * time.Millisecond
 
 var (
 	libraries = map[string]func(servers []endpoint) (session, error){
-		"go-redis":         openRecipe,
-		"redsync":          openRedsync,
-		"redsync-defaults": openRedsyncWithDefaults,
-		"redislock":        openRedislock,
-		"rueidislock":      openRueidislock,
+		"go-redis":          openRecipe,
+		"redsync":           openRedsync,
+		"redsync-defaults":  openRedsyncWithDefaults,
+		"redsync-fail-fast": openRedsyncFailingFast,
+		"redislock":         openRedislock,
+		"rueidislock":       openRueidislock,
 	}
 	isCluster = slices.Contains(os.Args, "--cluster")
 
@@ -121,6 +128,9 @@ func run(request request, open func([]endpoint) (session, error)) (any, error) {
 		return find(&locks, request.Lock).release()
 	case "token":
 		return find(&locks, request.Lock).(tokenReader).token()
+	case "settle":
+		find(&sessions, request.Session).(settler).settle()
+		return nil, nil
 	case "close":
 		return nil, find(&sessions, request.Session).close()
 	}

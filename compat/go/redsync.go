@@ -16,11 +16,15 @@ type redsyncSession struct {
 	clients []driver.UniversalClient
 	// Set if it retries as the library does by default, whatever time the caller wants to wait.
 	hasDefaults bool
+	failsFast   bool
+	// Empty unless each address has its own database.
+	databases []any
 }
 
 func openRedsync(servers []endpoint) (session, error) {
 	var pools []redis.Pool
 	var clients []driver.UniversalClient
+	var databases []any
 	for _, server := range servers {
 		client, err := connect(server)
 		if err != nil {
@@ -28,8 +32,11 @@ func openRedsync(servers []endpoint) (session, error) {
 		}
 		pools = append(pools, goredis.NewPool(client))
 		clients = append(clients, client)
+		if server.DB != 0 {
+			databases = append(databases, server.DB)
+		}
 	}
-	return redsyncSession{redsync.New(pools...), clients, false}, nil
+	return redsyncSession{Redsync: redsync.New(pools...), clients: clients, databases: databases}, nil
 }
 
 func openRedsyncWithDefaults(servers []endpoint) (session, error) {
@@ -42,8 +49,18 @@ func openRedsyncWithDefaults(servers []endpoint) (session, error) {
 	return changed, nil
 }
 
+func openRedsyncFailingFast(servers []endpoint) (session, error) {
+	opened, err := openRedsync(servers)
+	if err != nil {
+		return nil, err
+	}
+	changed := opened.(redsyncSession)
+	changed.failsFast = true
+	return changed, nil
+}
+
 func (s redsyncSession) acquire(name string, ttl, wait time.Duration) (lock, error) {
-	options := []redsync.Option{redsync.WithExpiry(ttl)}
+	options := []redsync.Option{redsync.WithExpiry(ttl), redsync.WithFailFast(s.failsFast)}
 	if !s.hasDefaults {
 		options = append(options, redsync.WithTries(1+int(wait/poll)), redsync.WithRetryDelay(poll))
 	}
@@ -51,7 +68,15 @@ func (s redsyncSession) acquire(name string, ttl, wait time.Duration) (lock, err
 	if taken, err := isHeld(true, mutex.Lock()); !taken {
 		return nil, err
 	}
-	return redsyncLock{s.Redsync, mutex, s.clients[0]}, nil
+	return redsyncLock{s, mutex}, nil
+}
+
+func (s redsyncSession) settle() {
+	for _, client := range s.clients {
+		for pool := client.PoolStats(); pool.IdleConns < pool.TotalConns; pool = client.PoolStats() {
+			time.Sleep(time.Millisecond)
+		}
+	}
 }
 
 func (s redsyncSession) close() error {
@@ -63,15 +88,15 @@ func (s redsyncSession) close() error {
 }
 
 type redsyncLock struct {
-	redsync *redsync.Redsync
+	session redsyncSession
 	mutex   *redsync.Mutex
-	client  driver.UniversalClient
 }
 
 // A mutex has a fixed expiry, so another one with the same value extends the lock.
 func (l redsyncLock) extend(ttl time.Duration) (bool, error) {
 	value := redsync.WithValue(l.mutex.Value())
-	return isHeld(l.redsync.NewMutex(l.mutex.Name(), redsync.WithExpiry(ttl), value).Extend())
+	failFast := redsync.WithFailFast(l.session.failsFast)
+	return isHeld(l.session.NewMutex(l.mutex.Name(), redsync.WithExpiry(ttl), value, failFast).Extend())
 }
 
 func (l redsyncLock) release() (bool, error) {
@@ -79,8 +104,11 @@ func (l redsyncLock) release() (bool, error) {
 }
 
 func (l redsyncLock) token() (any, error) {
-	ctx := context.Background()
-	reply, err := l.client.Do(ctx, "KGET", l.mutex.Name(), "OWNER", l.mutex.Value()).Result()
+	command := []any{"KGET", l.mutex.Name(), "OWNER", l.mutex.Value()}
+	if len(l.session.databases) > 0 {
+		command = append(append(command, "DATABASES"), l.session.databases...)
+	}
+	reply, err := l.session.clients[0].Do(context.Background(), command...).Result()
 	if errors.Is(err, driver.Nil) {
 		return nil, nil
 	}

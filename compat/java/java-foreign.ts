@@ -15,6 +15,7 @@ import {
   describeForwardedClient,
 } from '../cluster-suite.ts';
 import { describeLockClient } from '../contract-suite.ts';
+import { describeDatabaseList } from '../redlock-list-suite.ts';
 import {
   expectNoHiddenErrors,
   startTarget,
@@ -48,6 +49,7 @@ if (buildJavaDriver()) {
   describeLibraries();
   describeShedLockDefaults();
   describeRedissonLeaseTime();
+  describeRedissonRedLock();
   describeRedissonFailover();
   describeRedissonWait();
   describeRedisson();
@@ -111,6 +113,11 @@ function describeShedLockDefaults(): void {
       expect(await scene.findings()).toEqual([]);
     });
   });
+}
+
+function describeRedissonRedLock(): void {
+  const library = { id: 'REDISSON_LEASE_TIME', artifact: 'redisson', protocol: 2 } as const;
+  describeDatabaseList(javaClient({ ...library, name: 'RedissonRedLock', lacksExtension: true }));
 }
 
 function describeRedissonLeaseTime(): void {

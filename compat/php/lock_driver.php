@@ -18,6 +18,9 @@ use Illuminate\Cache\RedisStore as LaravelStore;
 use Illuminate\Cache\Repository;
 use Illuminate\Contracts\Cache\LockTimeoutException;
 use Illuminate\Redis\RedisManager;
+use malkusch\lock\exception\LockReleaseException;
+use malkusch\lock\exception\TimeoutException;
+use malkusch\lock\mutex\PredisMutex;
 use Symfony\Component\Lock\Exception\LockConflictedException;
 use Symfony\Component\Lock\Key;
 use Symfony\Component\Lock\Lock;
@@ -37,6 +40,8 @@ define('INITIAL_TTL', preg_match('/--initial-ttl=(\d+)/', implode(' ', $argv), $
 
 if (str_starts_with(LIBRARY, 'symfony')) {
     require_once 'Symfony/Component/Lock/autoload.php';
+} elseif (LIBRARY === 'php-lock') {
+    require_once 'Malkusch/Lock/autoload.php';
 } else {
     require_once 'Illuminate/Cache/autoload.php';
     require_once 'Illuminate/Redis/autoload.php';
@@ -80,9 +85,15 @@ final class SymfonySession implements Session
     /** @var array<string, array{Key, Lock}> */
     private array $keptLocks = [];
 
-    /** @param list<Redis|RedisCluster|Predis\Client> $connections */
-    public function __construct(private array $connections, private bool $isShared)
-    {
+    /**
+     * @param list<Redis|RedisCluster|Predis\Client> $connections
+     * @param list<int> $databases empty unless each address has its own database
+     */
+    public function __construct(
+        private array $connections,
+        private array $databases,
+        private bool $isShared,
+    ) {
     }
 
     public function acquire(string $name, int $ttlMs, int $waitMs): ?HeldLock
@@ -113,7 +124,12 @@ final class SymfonySession implements Session
                     return false;
                 }
             },
-            token: fn () => $this->findToken($key),
+            token: fn () => $this->databases === [] ? $this->findToken($key) : findListToken(
+                $this->connections[0],
+                $name,
+                $key->getState(SymfonyStore::class),
+                $this->databases,
+            ),
             convert: static fn (bool $isShared) =>
                 $isShared ? $lock->acquireRead() : $lock->acquire(),
         );
@@ -162,6 +178,77 @@ final class SymfonySession implements Session
         return count($stores) === 1
             ? $stores[0]
             : new CombinedStore($stores, new ConsensusStrategy());
+    }
+}
+
+/** php-lock's Redlock. Its one timeout limits the wait, and its leases last a second longer. */
+final class PhpLockSession implements Session
+{
+    /**
+     * @param list<Predis\Client> $connections
+     * @param list<int> $databases
+     */
+    public function __construct(private array $connections, private array $databases)
+    {
+    }
+
+    public function acquire(string $name, int $ttlMs, int $waitMs): ?HeldLock
+    {
+        $timeout = wholeSeconds($ttlMs) - 1;
+        // Exposes the owner and both halves of synchronized(), and can stop waiting earlier.
+        $mutex = new class ($this->connections, $name, $timeout) extends PredisMutex {
+            public string $owner;
+            private float $deadline;
+
+            public function enter(int $waitMs): bool
+            {
+                $this->deadline = microtime(true) + $waitMs / 1000;
+                try {
+                    $this->lock();
+
+                    return true;
+                } catch (TimeoutException) {
+                    return false;
+                }
+            }
+
+            public function leave(): bool
+            {
+                try {
+                    $this->unlock();
+
+                    return true;
+                } catch (LockReleaseException) {
+                    return false;
+                }
+            }
+
+            protected function acquire(string $key, int $expire): bool
+            {
+                $isAcquired = parent::acquire($key, $expire);
+                if (!$isAcquired && microtime(true) >= $this->deadline) {
+                    throw new TimeoutException();
+                }
+
+                return $isAcquired;
+            }
+
+            protected function add($client, string $key, string $value, int $expire): bool
+            {
+                $this->owner = $value;
+
+                return parent::add($client, $key, $value, $expire);
+            }
+        };
+        if (!$mutex->enter($waitMs)) {
+            return null;
+        }
+
+        return new HeldLock(
+            release: $mutex->leave(...),
+            token: fn () =>
+                findListToken($this->connections[0], "lock_$name", $mutex->owner, $this->databases),
+        );
     }
 }
 
@@ -234,7 +321,22 @@ final class LaravelThrottleSession implements Session
     }
 }
 
-/** Laravel counts in seconds. */
+/** @param list<int> $databases */
+function findListToken(
+    Redis|Predis\Client $redis,
+    string $key,
+    string $owner,
+    array $databases,
+): ?int {
+    $command = ['KGET', $key, 'OWNER', $owner, 'DATABASES', ...$databases];
+    $reply = $redis instanceof Redis
+        ? $redis->rawCommand(...$command)
+        : $redis->executeRaw($command);
+
+    return $reply ? $reply[3] : null;
+}
+
+/** Laravel and php-lock count in seconds. */
 function wholeSeconds(int $ms): int
 {
     return (int) ceil($ms / 1000);
@@ -279,10 +381,14 @@ function connect(array $server): Redis|RedisCluster|Predis\Client
 /** @param list<array{host: string, port: int, db?: int}> $servers */
 function openSession(array $servers): Session
 {
+    $databases = array_column($servers, 'db');
+    if (LIBRARY === 'php-lock') {
+        return new PhpLockSession(array_map(connect(...), $servers), $databases);
+    }
     if (str_starts_with(LIBRARY, 'symfony')) {
         $connections = array_map(connect(...), $servers);
 
-        return new SymfonySession($connections, isShared: LIBRARY === 'symfony-shared-lock');
+        return new SymfonySession($connections, $databases, LIBRARY === 'symfony-shared-lock');
     }
     $redis = configureLaravel($servers[0]);
 

@@ -2,10 +2,10 @@ import { randomUUID } from 'node:crypto';
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 import { NodeGroup } from '../../test/harness/node-group.ts';
 import type { ServerProcess } from '../../test/harness/server-process.ts';
-import { describeForwardedClient, describeRedlock } from '../cluster-suite.ts';
+import { describeForwardedClient } from '../cluster-suite.ts';
 import { describeLockClient } from '../contract-suite.ts';
 import type { LockClient } from '../lock-client.ts';
-import { describeRedlockList } from '../redlock-list-suite.ts';
+import { describeDatabaseList, describeRedlockList } from '../redlock-list-suite.ts';
 import { startTarget, targetKind } from '../target.ts';
 import { describePhp } from './php-client.ts';
 
@@ -31,8 +31,9 @@ describePhp({ name, debianPackages: ['php-symfony-lock'] }, (clientOf) => {
   describeLockClient(onPredis, import.meta.url, { listing: 'symfony-predis.commands.txt' });
   describeForwardedClient(onPhpredis);
   // With several servers, the driver uses a CombinedStore that requires a majority.
-  describeRedlock(onPhpredis);
   // After a timeout, phpredis mistakes the late reply for the next one. Predis reconnects.
+  describeDatabaseList(onPhpredis, { lacksTimeout: true });
+  describeDatabaseList(onPredis);
   describeRedlockList(onPredis);
   describeSharedLocks(shared, onPhpredis);
 });

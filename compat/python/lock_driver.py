@@ -80,6 +80,7 @@ class Redlock:
 
     def __init__(self, servers):
         retry = Retry(NoBackoff(), 0)
+        self.databases = [server["db"] for server in servers if "db" in server]
         self.clients = []
         for server in map(dict, servers):
             if "timeoutMs" in server:
@@ -87,7 +88,8 @@ class Redlock:
             self.clients.append(redis.Redis(**server, retry=retry))
 
     def read_token(self, key, owner):
-        reply = self.clients[0].execute_command("KGET", key, "OWNER", owner)
+        databases = ["DATABASES", *self.databases] if self.databases else []
+        reply = self.clients[0].execute_command("KGET", key, "OWNER", owner, *databases)
         return reply and reply[b"token"]
 
     def close(self):
@@ -118,6 +120,15 @@ class Pottery(Redlock):
     def token(self, lock):
         # pottery has no public name for the owner.
         return self.read_token(lock.key, lock._uuid)
+
+    def next_id(self, name):
+        """Returns None if rivals were faster in each of the library's attempts."""
+        from pottery import NextID, QuorumNotAchieved
+
+        try:
+            return next(NextID(key=name, masters=self.clients))
+        except QuorumNotAchieved:
+            return None
 
     def settle(self):
         """Waits for the threads in which pottery sends its requests."""
@@ -284,6 +295,8 @@ def run(request):
         session = sessions[request["session"]]
         lock = session.acquire(request["name"], request["ttlMs"] / 1000, request["waitMs"] / 1000)
         return None if lock is None else keep(locks, (session, lock))
+    if call == "nextId":
+        return sessions[request["session"]].next_id(request["name"])
     if call == "settle":
         return sessions[request["session"]].settle()
     if call == "close":

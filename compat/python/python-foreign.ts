@@ -4,12 +4,12 @@ import {
   describeConfirmingClient,
   describeFailover,
   describeForwardedClient,
-  describeRedlock,
 } from '../cluster-suite.ts';
 import { describeLockClient } from '../contract-suite.ts';
 import type { LockClient } from '../lock-client.ts';
-import { describeRedlockList } from '../redlock-list-suite.ts';
+import { describeDatabaseList, describeRedlockList } from '../redlock-list-suite.ts';
 import { prepareEnvironment, pythonClient } from './environment.ts';
+import { nextIdChecks } from './next-id.ts';
 
 /*
  * Tests lock libraries for Python. Each version of redis-py has its own virtual environment, which
@@ -34,13 +34,13 @@ if (redisPy8 !== undefined) {
   const potteryKey = (name: string): string => `redlock:${name}`;
   const pottery = pythonClient(redisPy8, 'pottery', { storedKey: potteryKey });
   describeOneAddress(pottery, 'pottery');
-  describeRedlock(pottery);
+  describeDatabaseList(pottery, { returnsAtMajority: true, checks: nextIdChecks });
   describeRedlockList(pottery, { returnsAtMajority: true });
 
   const redlockPy = pythonClient(redisPy8, 'redlock-py', { lacksExtension: true });
   describeOneAddress(redlockPy, 'redlock-py');
   // While a server is down, redlock-py throws an error even if it has a majority.
-  describeRedlock(redlockPy, []);
+  describeDatabaseList(redlockPy, { needsAllServers: true });
   describeRedlockList(redlockPy, { needsAllServers: true });
 
   const redisLockKey = (name: string): string => `lock:{${name}}`;
@@ -56,7 +56,9 @@ if (redisPy8 !== undefined) {
 // aioredlock installs hiredis, which would replace the parser of redis-py in the other tests.
 const withAioredlock = prepareEnvironment('aioredlock', { protocol: 2 });
 if (withAioredlock !== undefined) {
-  const aioredlock = { ...pythonClient(withAioredlock, 'aioredlock'), extendsByAcquiring: true };
+  // An extension is the same request as an acquisition, so a late one equals a retry.
+  const aioredlock = { ...pythonClient(withAioredlock, 'aioredlock'), hidesLateHolder: true };
+  describeDatabaseList(aioredlock, { lacksTimeout: true });
   describeRedlockList(aioredlock, { lacksTimeout: true });
 }
 

@@ -12,7 +12,8 @@ import {
 } from '../lock-client.ts';
 import { findToken } from '../lock-observer.ts';
 import { describeNightly } from '../nightly.ts';
-import { describeRedlockList } from '../redlock-list-suite.ts';
+import { databasesOption } from '../redlock.ts';
+import { describeDatabaseList, describeRedlockList } from '../redlock-list-suite.ts';
 
 /*
  * The library needs node-redis 5, and gets its connections. But the package named `redis` in this
@@ -44,8 +45,8 @@ const redisKitLock: LockClient = {
 /** Without an offline queue, a crashed server counts as a refusal immediately. */
 const template = createClient({ disableOfflineQueue: true });
 
-async function connect({ host, port }: Endpoint) {
-  const redis = template.duplicate({ socket: { host, port } });
+async function connect({ host, port, db = 0 }: Endpoint) {
+  const redis = template.duplicate({ socket: { host, port }, database: db });
   // Without a listener, a lost connection would crash the process. Pending calls reject anyway.
   redis.on('error', () => {});
   await redis.connect();
@@ -64,15 +65,18 @@ async function acquire(
   if (lock === null) return undefined;
   // The library calls the owner `token`, and declares it private.
   const command = ['KGET', lock.resourceKeys[0] ?? '', 'OWNER', String(Reflect.get(lock, 'token'))];
+  const databases = databasesOption(servers.map((server) => server.options?.database));
   return {
     extend: (newTtlMs) => lock.extend(newTtlMs),
     release: () => lock.release(),
-    readToken: async () => findToken(await servers[0]?.sendCommand(command)),
+    readToken: async () => findToken(await servers[0]?.sendCommand([...command, ...databases])),
   };
 }
 
 describeNightly(() => {
   describeLockClient(redisKitLock, import.meta.url);
   describeForwardedClient(redisKitLock);
-  describeRedlockList(redisKitLock, { takesSeveralKeys: true, lacksTimeout: true });
+  const listOptions = { takesSeveralKeys: true, lacksTimeout: true };
+  describeDatabaseList(redisKitLock, listOptions);
+  describeRedlockList(redisKitLock, listOptions);
 });

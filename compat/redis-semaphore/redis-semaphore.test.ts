@@ -1,24 +1,56 @@
 import { randomUUID } from 'node:crypto';
 import { Redis } from 'ioredis';
-import { type LockOptions, Mutex, RedlockMutex } from 'redis-semaphore';
+import { type LockOptions, Mutex, RedlockMultiSemaphore, RedlockMutex } from 'redis-semaphore';
 import { expect, onTestFinished } from 'vitest';
 import {
   describeFailover,
   describeForwardedClient,
-  describeRedlock,
   leaderFaults,
   runsAllFaults,
 } from '../cluster-suite.ts';
+import { acquireContended } from '../contract.ts';
 import { describeLockClient } from '../contract-suite.ts';
 import { installedVersion } from '../installed-version.ts';
 import { type HeldLock, type LockClient, pollMs } from '../lock-client.ts';
 import { describeNightly } from '../nightly.ts';
 import { connectToAll, quitAll, readToken } from '../redlock.ts';
 import {
+  describeDatabaseList,
   describeListOfClientPorts,
   describeRedlockList,
   type ListContext,
 } from '../redlock-list-suite.ts';
+
+type AnyMutex = Mutex | RedlockMutex | RedlockMultiSemaphore;
+
+interface MutexKind {
+  readonly keyPrefix: string;
+  /** The stored owner is the mutex's identifier with this suffix. */
+  readonly ownerSuffix: string;
+  create(servers: Redis[], name: string, options: LockOptions): AnyMutex;
+}
+
+const plainMutex: MutexKind = { keyPrefix: 'mutex:', ownerSuffix: '', create: createMutex };
+
+/**
+ * A refused `RedlockMultiSemaphore` keeps the permits that a minority has granted, also on Redis
+ * (semaphores.test.ts). Rivals can then block each other indefinitely, so an application has to
+ * make single attempts, and release after each refusal.
+ */
+class TidySemaphore extends RedlockMultiSemaphore {
+  override async tryAcquire(): Promise<boolean> {
+    const isAcquired = await super.tryAcquire();
+    if (!isAcquired) await this._release();
+    return isAcquired;
+  }
+}
+
+/** Each holder takes two of three permits, and so excludes all others. */
+const multiSemaphore: MutexKind = {
+  keyPrefix: 'semaphore:',
+  ownerSuffix: '_0',
+  create: (servers, name, options) => new TidySemaphore(servers, name, 3, 2, options),
+};
 
 /** With a refresh interval of 0, the caller has to extend locks. */
 const redisSemaphore: LockClient = mutexClient('redis-semaphore (Mutex)', false);
@@ -29,7 +61,7 @@ const redisSemaphoreRefreshing: LockClient = mutexClient(
   true,
 );
 
-function mutexClient(name: string, extendsAutomatically: boolean): LockClient {
+function mutexClient(name: string, extendsAutomatically: boolean, kind = plainMutex): LockClient {
   const refresh: LockOptions = extendsAutomatically
     ? {
         onLockLost: () => {
@@ -42,25 +74,25 @@ function mutexClient(name: string, extendsAutomatically: boolean): LockClient {
     version: installedVersion('redis-semaphore'),
     protocol: 2,
     extendsAutomatically,
-    storedKey: (lockName) => `mutex:${lockName}`,
+    storedKey: (lockName) => kind.keyPrefix + lockName,
     open: async (...endpoints) => {
       const servers = await connectToAll((options) => new Redis(options), endpoints);
       const open = new Set<AnyMutex>();
       const create = (lockName: string, options: LockOptions): AnyMutex => {
-        const mutex = createMutex(servers, lockName, { ...refresh, ...options });
+        const mutex = kind.create(servers, lockName, { ...refresh, ...options });
         open.add(mutex);
         return mutex;
       };
       return {
         tryAcquire: async (lockName, ttlMs) => {
           const mutex = create(lockName, { lockTimeout: ttlMs, acquireAttemptsLimit: 1 });
-          return (await mutex.tryAcquire()) ? heldMutex(servers, lockName, mutex) : undefined;
+          return (await mutex.tryAcquire()) ? heldMutex(kind, servers, lockName, mutex) : undefined;
         },
         acquire: async (lockName, { ttlMs, waitMs }) => {
           const wait = { acquireTimeout: waitMs, retryInterval: pollMs };
           const mutex = create(lockName, { lockTimeout: ttlMs, ...wait });
           await mutex.acquire();
-          return heldMutex(servers, lockName, mutex);
+          return heldMutex(kind, servers, lockName, mutex);
         },
         close: async () => {
           for (const mutex of open) {
@@ -73,7 +105,21 @@ function mutexClient(name: string, extendsAutomatically: boolean): LockClient {
   };
 }
 
-type AnyMutex = Mutex | RedlockMutex;
+function multiSemaphoreClient(): LockClient {
+  const client = mutexClient('redis-semaphore (RedlockMultiSemaphore)', false, multiSemaphore);
+  return {
+    ...client,
+    // The doctor doesn't take a semaphore's members for owners.
+    hidesLateHolder: true,
+    open: async (...endpoints) => {
+      const session = await client.open(...endpoints);
+      return {
+        ...session,
+        acquire: (name, options) => acquireContended({ isRedlock: true }, session, name, options),
+      };
+    },
+  };
+}
 
 function createMutex(servers: Redis[], name: string, options: LockOptions): AnyMutex {
   const [redis, ...others] = servers;
@@ -82,22 +128,24 @@ function createMutex(servers: Redis[], name: string, options: LockOptions): AnyM
     : new RedlockMutex(servers, name, options);
 }
 
-function heldMutex(servers: Redis[], name: string, mutex: AnyMutex): HeldLock {
+function heldMutex(kind: MutexKind, servers: Redis[], name: string, mutex: AnyMutex): HeldLock {
   return {
     // The library extends a lock if it is acquired again with the same identifier.
     extend: (ttlMs) =>
-      createMutex(servers, name, {
-        lockTimeout: ttlMs,
-        refreshInterval: 0,
-        acquireAttemptsLimit: 1,
-        identifier: mutex.identifier,
-        acquiredExternally: true,
-      }).tryAcquire(),
+      kind
+        .create(servers, name, {
+          lockTimeout: ttlMs,
+          refreshInterval: 0,
+          acquireAttemptsLimit: 1,
+          identifier: mutex.identifier,
+          acquiredExternally: true,
+        })
+        .tryAcquire(),
     release: async () => {
       await mutex.release();
       return undefined;
     },
-    readToken: () => readToken(servers, `mutex:${name}`, mutex.identifier),
+    readToken: () => readToken(servers, kind.keyPrefix + name, mutex.identifier + kind.ownerSuffix),
   };
 }
 
@@ -131,9 +179,11 @@ if (runsAllFaults) describeFailover(redisSemaphoreRefreshing);
 
 const redlockMutex = { ...redisSemaphore, name: 'redis-semaphore (RedlockMutex)' };
 describeNightly(() => {
-  describeRedlock(redlockMutex);
-  describeRedlockList(redlockMutex, {
-    checks: [{ name: 'a mutex that is used again gets a new token each time', run: reusesMutex }],
-  });
+  const checks = [
+    { name: 'a mutex that is used again gets a new token each time', run: reusesMutex },
+  ];
+  describeDatabaseList(redlockMutex, { checks });
+  describeRedlockList(redlockMutex, { checks });
   describeListOfClientPorts(redlockMutex, {}, ['--unique-owners', 'mutex:*']);
+  describeDatabaseList(multiSemaphoreClient());
 });

@@ -1,6 +1,12 @@
 import { randomUUID } from 'node:crypto';
 import { Redis } from 'ioredis';
-import { type LockOptions, MultiSemaphore, RedlockSemaphore, Semaphore } from 'redis-semaphore';
+import {
+  type LockOptions,
+  MultiSemaphore,
+  RedlockMultiSemaphore,
+  RedlockSemaphore,
+  Semaphore,
+} from 'redis-semaphore';
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 import type { ServerProcess } from '../../test/harness/server-process.ts';
 import { installedVersion } from '../installed-version.ts';
@@ -110,4 +116,13 @@ describe.each(kinds)(`redis-semaphore ${installedVersion('redis-semaphore')} ($k
     await semaphore.release();
     expect(await redis.exists(`semaphore:${name}`)).toBe(0);
   });
+});
+
+// The library removes the member `identifier`, but its members have a suffix.
+test('a refused RedlockMultiSemaphore keeps the permits that a minority has granted', async () => {
+  const name = randomUUID();
+  const create = (list: Redis[]) => new RedlockMultiSemaphore(list, name, 3, 2, oneAttempt);
+  expect(await create([...otherDatabases]).tryAcquire()).toBe(true);
+  expect(await create([redis, ...otherDatabases]).tryAcquire()).toBe(false);
+  expect(await redis.zcard(`semaphore:${name}`)).toBe(2);
 });

@@ -5,7 +5,7 @@ import {
   LockAcquisitionError,
   NodeRedisAdapter,
 } from 'redlock-universal';
-import { describeForwardedClient, describeRedlock } from '../cluster-suite.ts';
+import { describeForwardedClient } from '../cluster-suite.ts';
 import { describeLockClient } from '../contract-suite.ts';
 import { installedVersion } from '../installed-version.ts';
 import {
@@ -17,7 +17,8 @@ import {
   triesWithin,
 } from '../lock-client.ts';
 import { describeNightly } from '../nightly.ts';
-import { describeRedlockList } from '../redlock-list-suite.ts';
+import { databasesOption } from '../redlock.ts';
+import { describeDatabaseList, describeRedlockList } from '../redlock-list-suite.ts';
 
 /** Uses node-redis 6, so that a lock library is also tested over RESP3. */
 const redlockUniversal: LockClient = {
@@ -26,10 +27,11 @@ const redlockUniversal: LockClient = {
   protocol: 3,
   open: async (...endpoints) => {
     const servers = await Promise.all(endpoints.map(connect));
-    const { timeoutMs } = endpoints[0];
-    const options = timeoutMs === undefined ? {} : { timeout: timeoutMs };
-    const adapters = servers.map((server) => NodeRedisAdapter.from(server, options));
-    const list = { adapters, redis: servers[0] };
+    const adapters = servers.map((server, at) => {
+      const timeout = endpoints[at]?.timeoutMs;
+      return NodeRedisAdapter.from(server, timeout === undefined ? {} : { timeout });
+    });
+    const list = { adapters, redis: servers[0], databases: endpoints.map(({ db }) => db) };
     return {
       tryAcquire: (name, ttlMs) => acquireOnce(isRefusal, () => acquire(list, name, ttlMs, 0)),
       acquire: (name, { ttlMs, waitMs }) => acquire(list, name, ttlMs, triesWithin(waitMs)),
@@ -56,12 +58,13 @@ async function connect({ host, port, db = 0 }: Endpoint) {
 
 interface ServerList {
   readonly adapters: readonly NodeRedisAdapter[];
+  readonly databases: readonly (number | undefined)[];
   /** The connection to the first server. */
   readonly redis: Awaited<ReturnType<typeof connect>> | undefined;
 }
 
 async function acquire(
-  { adapters, redis }: ServerList,
+  { adapters, databases, redis }: ServerList,
   key: string,
   ttlMs: number,
   retryAttempts: number,
@@ -77,7 +80,7 @@ async function acquire(
     extend: (newTtlMs) => lock.extend(handle, newTtlMs),
     release: () => lock.release(handle),
     readToken: async () => {
-      const command = ['KGET', handle.key, 'OWNER', handle.value];
+      const command = ['KGET', handle.key, 'OWNER', handle.value, ...databasesOption(databases)];
       return (await redis?.sendCommand<{ token: number } | null>(command))?.token;
     },
   };
@@ -90,6 +93,6 @@ function isRefusal(error: unknown): boolean {
 describeLockClient(redlockUniversal, import.meta.url);
 describeNightly(() => {
   describeForwardedClient(redlockUniversal);
-  describeRedlock(redlockUniversal);
+  describeDatabaseList(redlockUniversal);
   describeRedlockList(redlockUniversal);
 });

@@ -13,7 +13,7 @@ import {
 } from '../lock-client.ts';
 import { describeNightly } from '../nightly.ts';
 import { connectToAll, quitAll, readToken } from '../redlock.ts';
-import { describeRedlockList } from '../redlock-list-suite.ts';
+import { describeDatabaseList, describeRedlockList } from '../redlock-list-suite.ts';
 
 const redlock3: LockClient = {
   name: 'redlock',
@@ -55,5 +55,6 @@ function isLockError(error: unknown): boolean {
 describeNightly(() => {
   describeLockClient(redlock3, import.meta.url);
   describeForwardedClient(redlock3);
+  describeDatabaseList(redlock3);
   describeRedlockList(redlock3);
 });

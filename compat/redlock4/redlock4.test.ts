@@ -1,7 +1,11 @@
-import { describeForwardedClient, describeRedlock } from '../cluster-suite.ts';
+import { describeForwardedClient } from '../cluster-suite.ts';
 import { describeLockClient } from '../contract-suite.ts';
 import { describeNightly } from '../nightly.ts';
-import { describeListOfClientPorts, describeRedlockList } from '../redlock-list-suite.ts';
+import {
+  describeDatabaseList,
+  describeListOfClientPorts,
+  describeRedlockList,
+} from '../redlock-list-suite.ts';
 import { redlock4Client } from './redlock4-client.ts';
 
 const redlock4 = redlock4Client();
@@ -9,7 +13,7 @@ const redlock4 = redlock4Client();
 describeLockClient(redlock4, import.meta.url);
 describeNightly(() => {
   describeForwardedClient(redlock4);
-  describeRedlock(redlock4);
+  describeDatabaseList(redlock4, { takesSeveralKeys: true });
   describeRedlockList(redlock4, { takesSeveralKeys: true });
   describeListOfClientPorts(redlock4, { takesSeveralKeys: true });
 });

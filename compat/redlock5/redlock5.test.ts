@@ -1,7 +1,12 @@
-import { describeForwardedClient, describeRedlock, leaderFaults } from '../cluster-suite.ts';
+import { describeForwardedClient, leaderFaults } from '../cluster-suite.ts';
 import { describeLockClient } from '../contract-suite.ts';
 import { describeNightly } from '../nightly.ts';
-import { describeListOfClientPorts, describeRedlockList } from '../redlock-list-suite.ts';
+import {
+  describeDatabaseList,
+  describeDatabaseListInClusterMode,
+  describeListOfClientPorts,
+  describeRedlockList,
+} from '../redlock-list-suite.ts';
 import { redlock5Client } from './redlock5-client.ts';
 
 const redlock5 = redlock5Client();
@@ -10,7 +15,8 @@ const listOptions = { takesSeveralKeys: true, returnsAtMajority: true };
 describeNightly(() => {
   describeLockClient(redlock5, import.meta.url);
   describeForwardedClient(redlock5, leaderFaults);
-  describeRedlock(redlock5);
+  describeDatabaseList(redlock5, listOptions);
+  describeDatabaseListInClusterMode(redlock5, listOptions);
   describeListOfClientPorts(redlock5, listOptions);
 });
 describeRedlockList(redlock5, listOptions);

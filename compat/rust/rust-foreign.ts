@@ -1,16 +1,12 @@
 import { readFileSync } from 'node:fs';
 import { fileURLToPath } from 'node:url';
 import type { NodeFault } from '../../test/harness/node-group.ts';
-import {
-  describeClusterClient,
-  describeForwardedClient,
-  describeRedlock,
-} from '../cluster-suite.ts';
+import { describeClusterClient, describeForwardedClient } from '../cluster-suite.ts';
 import { describeLockClient } from '../contract-suite.ts';
 import { buildDriver } from '../driver-build.ts';
 import type { LockClient } from '../lock-client.ts';
 import { drivenClient } from '../lock-driver.ts';
-import { describeRedlockList } from '../redlock-list-suite.ts';
+import { describeDatabaseList, describeRedlockList } from '../redlock-list-suite.ts';
 
 /* Tests lock libraries for Rust. */
 
@@ -36,7 +32,7 @@ if (isBuilt) {
   const rslock = describeRust('rslock', 'rslock', ['killed']);
   const command = [program, 'rslock', '--cluster'];
   describeClusterClient(drivenClient({ ...rslock, name: 'rslock (cluster)', command }));
-  describeRedlock(rslock);
+  describeDatabaseList(rslock);
   describeRedlockList(rslock);
 }
 

@@ -1,8 +1,11 @@
+import { randomUUID } from 'node:crypto';
 import { afterAll, beforeAll, describe, expect, onTestFinished, test } from 'vitest';
 import { Connection } from '../../test/harness/connection.ts';
 import { eventually } from '../../test/harness/eventually.ts';
 import { canCutLinks } from '../../test/harness/loopback.ts';
 import { NodeGroup } from '../../test/harness/node-group.ts';
+import { releaseScript } from '../../test/harness/request.ts';
+import { findToken } from '../lock-observer.ts';
 import { targetKind } from '../target.ts';
 import {
   configurationChannel,
@@ -13,7 +16,7 @@ import {
   tracer,
 } from './handshake.ts';
 
-/* Sends the commands of StackExchange.Redis to a cluster with default settings, without .NET. */
+/* Sends the commands of StackExchange.Redis to a cluster, without .NET. */
 
 const login = ['app', 'secret'] as const;
 
@@ -33,16 +36,6 @@ describe.skipIf(targetKind !== 'fencepost' || !canCutLinks)('StackExchange.Redis
   });
 
   afterAll(() => group?.stop());
-
-  async function open(port: number): Promise<Connection> {
-    const connection = await Connection.open(port);
-    onTestFinished(() => connection.close());
-    return connection;
-  }
-
-  async function modeAt(port: number, handshake: readonly Request[]): Promise<string> {
-    return inferredMode(handshake, await (await open(port)).sendAllRaw(handshake));
-  }
 
   test.each(['1.2.6', '2.2.88', '2.13.17', '3.1.31'] as const)(
     '%s finds a standalone server, with any name, and also without the right to run INFO',
@@ -133,3 +126,65 @@ describe.skipIf(targetKind !== 'fencepost' || !canCutLinks)('StackExchange.Redis
     expect((await data.sendAllRaw(check)).join('')).toMatch(/^\$-1\r\n-TRYAGAIN/);
   });
 });
+
+describe.skipIf(targetKind !== 'fencepost')(
+  'with --cluster-enabled yes',
+  { tags: 'nightly' },
+  () => {
+    let group: NodeGroup;
+
+    beforeAll(async () => {
+      const flagsOf = (port: number) => [
+        '--redlock-port',
+        String(port),
+        '--cluster-enabled',
+        'yes',
+      ];
+      group = await NodeGroup.start({ partitionCount: 1, flagsOf });
+    });
+
+    afterAll(() => group?.stop());
+
+    // RedLock.net and DistributedLock.Redis send these commands. In a cluster, they can't SELECT.
+    test.each(['2.2.88', '2.13.17'] as const)(
+      'a list of %s uses its databases on the Redlock ports',
+      async (version) => {
+        const handshake = handshakeOf({ version });
+        expect(await modeAt(group.portOf(1), handshake)).toBe('cluster');
+        const list = await Promise.all(group.ids.map((id) => open(group.sparePortOf(id))));
+        for (const [at, connection] of list.entries()) {
+          expect(inferredMode(handshake, await connection.sendAllRaw(handshake))).toBe(
+            'standalone',
+          );
+          expect(await connection.send('SELECT', String(at + 1))).toBe('OK');
+        }
+        const key = `redlock:${version}`;
+        const askAll = (...args: Request) => Promise.all(list.map((each) => each.send(...args)));
+        const tokenOf = async (owner: string) =>
+          findToken(await list[0]?.send('KGET', key, 'OWNER', owner, 'DATABASES', '1', '2', '3'));
+        let lastToken = 0;
+        for (const owner of [randomUUID(), randomUUID()]) {
+          const rival = randomUUID();
+          expect(await askAll('SET', key, owner, 'EX', '300', 'NX')).toEqual(['OK', 'OK', 'OK']);
+          expect(await askAll('SET', key, rival, 'EX', '300', 'NX')).toEqual([null, null, null]);
+          expect(await askAll('EVAL', releaseScript, '1', key, rival)).toEqual([0, 0, 0]);
+          const token = (await tokenOf(owner)) ?? 0;
+          expect(token).toBeGreaterThan(lastToken);
+          lastToken = token;
+          expect(await askAll('EVAL', releaseScript, '1', key, owner)).toEqual([1, 1, 1]);
+          expect(await tokenOf(owner)).toBeUndefined();
+        }
+      },
+    );
+  },
+);
+
+async function open(port: number): Promise<Connection> {
+  const connection = await Connection.open(port);
+  onTestFinished(() => connection.close());
+  return connection;
+}
+
+async function modeAt(port: number, handshake: readonly Request[]): Promise<string> {
+  return inferredMode(handshake, await (await open(port)).sendAllRaw(handshake));
+}

@@ -112,8 +112,8 @@ impl Driver {
     fn run(&self, call: Call) -> Result<Value> {
         match call {
             Call::Open { server, others } => {
-                let urls = [server].iter().chain(&others).map(Endpoint::url).collect();
-                let session = self.open(urls)?;
+                let servers: Vec<_> = [server].into_iter().chain(others).collect();
+                let session = self.open(&servers)?;
                 let handle = self.next_handle();
                 self.sessions.lock().unwrap().insert(handle, session);
                 Ok(json!(handle))
@@ -142,10 +142,12 @@ impl Driver {
         }
     }
 
-    fn open(&self, urls: Vec<String>) -> Result<Arc<dyn Session>> {
+    fn open(&self, servers: &[Endpoint]) -> Result<Arc<dyn Session>> {
+        let urls = servers.iter().map(Endpoint::url).collect();
+        let databases = servers.iter().map(|server| server.db).filter(|db| *db != 0).collect();
         Ok(match self.library.as_str() {
             "redis-rs" => Arc::new(recipe::Recipe::open(urls)?),
-            "rslock" => Arc::new(redlock::Redlock::open(urls, self.is_cluster)?),
+            "rslock" => Arc::new(redlock::Redlock::open(urls, databases, self.is_cluster)?),
             other => return Err(format!("unknown library: {other}").into()),
         })
     }

@@ -13,18 +13,21 @@ use crate::{Lock, POLL, Result, Session};
 
 static RUNTIME: LazyLock<Runtime> = LazyLock::new(|| Runtime::new().unwrap());
 
+#[derive(Clone)]
 pub struct Redlock {
     manager: LockManager,
     /// The first server, which is asked for tokens. rslock doesn't expose its own connections.
     client: Client,
+    /// Empty unless each address has its own database.
+    databases: Vec<u16>,
 }
 
 impl Redlock {
-    pub fn open(urls: Vec<String>, is_cluster: bool) -> Result<Self> {
+    pub fn open(urls: Vec<String>, databases: Vec<u16>, is_cluster: bool) -> Result<Self> {
         let client = Client::open(urls[0].as_str())?;
         let manager =
             if is_cluster { LockManager::new_cluster(urls)? } else { LockManager::new(urls) };
-        Ok(Self { manager, client })
+        Ok(Self { manager, client, databases })
     }
 }
 
@@ -34,18 +37,18 @@ impl Session for Redlock {
         if wait.is_zero() {
             manager.set_retry(1, POLL);
             return match RUNTIME.block_on(manager.lock(name, ttl)) {
-                Ok(lock) => Ok(Some(Arc::new(Held(lock, self.client.clone())))),
+                Ok(lock) => Ok(Some(Arc::new(Held(lock, self.clone())))),
                 Err(LockError::Unavailable) => Ok(None),
                 Err(error) => Err(error.into()),
             };
         }
         manager.set_retry(3, POLL);
         let acquiring = async { timeout(wait, manager.acquire(name, ttl)).await };
-        Ok(Some(Arc::new(Held(RUNTIME.block_on(acquiring)??.lock, self.client.clone()))))
+        Ok(Some(Arc::new(Held(RUNTIME.block_on(acquiring)??.lock, self.clone()))))
     }
 }
 
-struct Held(rslock::Lock, Client);
+struct Held(rslock::Lock, Redlock);
 
 impl Lock for Held {
     fn extend(&self, ttl: Duration) -> Result<bool> {
@@ -62,9 +65,10 @@ impl Lock for Held {
     }
 
     fn token(&self) -> Result<Option<u64>> {
-        let Self(lock, client) = self;
+        let Self(lock, Redlock { client, databases, .. }) = self;
         let reply: Option<HashMap<String, Value>> = redis::cmd("KGET")
             .arg((&lock.resource, "OWNER", &lock.val))
+            .arg((!databases.is_empty()).then_some(("DATABASES", databases)))
             .query(&mut client.get_connection()?)?;
         Ok(reply.map(|fields| redis::from_redis_value_ref(&fields["token"])).transpose()?)
     }

@@ -4,6 +4,7 @@ import io.lettuce.core.RedisURI;
 import io.lettuce.core.cluster.ClusterClientOptions;
 import io.lettuce.core.cluster.ClusterTopologyRefreshOptions;
 import java.time.Duration;
+import java.util.List;
 import org.springframework.data.redis.connection.lettuce.LettuceConnectionFactory;
 import org.springframework.integration.redis.util.RedisLockRegistry.RedisLockType;
 import redis.clients.jedis.HostAndPort;
@@ -65,6 +66,11 @@ enum Library {
     LockSession open(String host, int port, String clientName) {
       return RedissonSession.open(host, port, clientName, RedissonSession.Kind.LEASE_TIME);
     }
+
+    @Override
+    LockSession openList(List<LockSession.Endpoint> servers) {
+      return new RedissonRedLockSession(servers);
+    }
   },
   REDISSON_CLUSTER {
     LockSession open(String host, int port, String clientName) {
@@ -122,6 +128,11 @@ enum Library {
 
   /** Opens a connection or a pool, as an application would. */
   abstract LockSession open(String host, int port, String clientName);
+
+  /** Connects to each server of a Redlock list. */
+  LockSession openList(List<LockSession.Endpoint> servers) {
+    throw new UnsupportedOperationException(this + " takes only one address");
+  }
 
   private static LettuceConnectionFactory connect(String host, int port, String clientName) {
     var connections = new LettuceConnectionFactory(host, port);

@@ -1,12 +1,15 @@
 package fencepost;
 
 import com.google.gson.Gson;
+import fencepost.LockSession.Endpoint;
 import fencepost.LockSession.HeldLock;
 import java.io.BufferedReader;
 import java.io.IOException;
 import java.io.InputStreamReader;
 import java.nio.charset.StandardCharsets;
+import java.util.ArrayList;
 import java.util.HashMap;
+import java.util.List;
 import java.util.Map;
 import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.ExecutionException;
@@ -30,6 +33,9 @@ public final class LockDriver {
       String call,
       String host,
       int port,
+      int db,
+      int timeoutMs,
+      List<Endpoint> others,
       String clientName,
       int session,
       int lock,
@@ -70,7 +76,7 @@ public final class LockDriver {
   private static Object run(Library library, Request request) throws Exception {
     switch (request.call) {
       case "open":
-        return keep(SESSIONS, library.open(request.host, request.port, request.clientName));
+        return keep(SESSIONS, open(library, request));
       case "acquire":
         return acquire(request);
       case "extend": {
@@ -78,17 +84,26 @@ public final class LockDriver {
         return lock.thread.submit(() -> lock.held.extend(request.ttlMs)).get();
       }
       case "release": {
-        var lock = LOCKS.remove(request.lock);
+        var lock = LOCKS.get(request.lock);
         var released = lock.thread.submit(lock.held::release);
         lock.thread.shutdown();
         return released.get();
       }
+      case "token":
+        return LOCKS.get(request.lock).held.token();
       case "close":
         SESSIONS.remove(request.session).close();
         return null;
       default:
         throw new IllegalArgumentException("unknown call: " + request.call);
     }
+  }
+
+  private static LockSession open(Library library, Request request) {
+    if (request.others == null) return library.open(request.host, request.port, request.clientName);
+    var servers = new ArrayList<>(request.others);
+    servers.add(0, new Endpoint(request.host, request.port, request.db, request.timeoutMs));
+    return library.openList(servers);
   }
 
   private static Integer acquire(Request request) throws Exception {

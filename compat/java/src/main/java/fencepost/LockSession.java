@@ -15,12 +15,20 @@ interface LockSession extends AutoCloseable {
     throw new UnsupportedOperationException("this lock has no readers");
   }
 
+  /** One server of a list. A `timeoutMs` of 0 selects the library's default. */
+  record Endpoint(String host, int port, int db, int timeoutMs) {}
+
   interface HeldLock {
     /** Returns false if the lock was lost. */
     boolean extend(long ttlMs);
 
     /** Returns false if the lock was lost, or null if the library doesn't report it. */
     Boolean release();
+
+    /** Returns null if the lock was lost. */
+    default Long token() {
+      throw new UnsupportedOperationException("only Redlock libraries read the token");
+    }
   }
 
   /** Polls until the lock is acquired, for libraries that can't wait for it. */
