@@ -4,15 +4,16 @@ import { limits } from '../base/limits.ts';
 import { grantedAtMs, isAcquired, isForSession, isGrantTo } from '../keyspace/grant.ts';
 import { findHold } from '../keyspace/holders.ts';
 import type { Keyspace } from '../keyspace/keyspace.ts';
-import { type Holder, type Lease, leaseOfHold, NEVER } from '../keyspace/lease.ts';
+import { type Lease, leaseOfHold, NEVER } from '../keyspace/lease.ts';
 import { type Change, changeBetween, type Encounter } from '../keyspace/lock-watcher.ts';
 import type { RefusalTable } from './activity.ts';
-import type { Call, CommandRunner, Intent, Purpose } from './call.ts';
+import type { Call, ClientWork, CommandRunner, Intent, Purpose } from './call.ts';
 import { findAcquirer, isSameClient, isSameProcess, type Sender, senderOf } from './client.ts';
+import type { Copies } from './copies.ts';
 import { type Habits, isRegular } from './habits.ts';
 import type { KeyLapses, Lapse, Lapses } from './lapses.ts';
 import type { Note } from './note.ts';
-import { hasOwner, isCount, looksLikeData, looksRandom, ownersOf } from './owners.ts';
+import { hasOwner, isCount, isTimeNear, looksLikeData, looksRandom, ownersOf } from './owners.ts';
 import type { RecentRequests } from './recent-requests.ts';
 import { Reporter } from './reporter.ts';
 import type { StuckLocks } from './stuck-locks.ts';
@@ -40,6 +41,7 @@ type Subject = Pick<Lease, 'db' | 'key'>;
 export interface DoctorState {
   readonly lapses: Lapses;
   readonly recent: RecentRequests;
+  readonly copies: Copies;
   readonly stuck: StuckLocks;
   readonly refusals: RefusalTable;
   readonly wallMs: number;
@@ -52,7 +54,7 @@ export interface DoctorState {
 export class Examination {
   readonly state: DoctorState;
   readonly keyspace: Keyspace;
-  readonly #caller: Holder;
+  readonly #work: ClientWork;
   readonly #calls: readonly Call[];
   readonly #runner: CommandRunner;
   /** Most requests have one call, and several cases ask for its purpose. */
@@ -63,24 +65,18 @@ export class Examination {
   #values: ReadonlySet<ByteString> | undefined = undefined;
   #dryRunCount = 0;
 
-  constructor(
-    state: DoctorState,
-    keyspace: Keyspace,
-    caller: Holder,
-    calls: readonly Call[],
-    runner: CommandRunner,
-  ) {
+  constructor(state: DoctorState, keyspace: Keyspace, work: ClientWork, runner: CommandRunner) {
     this.state = state;
     this.keyspace = keyspace;
-    this.#caller = caller;
-    this.#calls = calls;
+    this.#work = work;
+    this.#calls = work.kind === 'command' ? [work] : work.queue;
     this.#runner = runner;
-    const first = calls[0];
+    const first = this.#calls[0];
     this.#firstPurpose = first === undefined ? 'none' : runner.purposeOf(first);
   }
 
   get sender(): Sender {
-    this.#sender ??= senderOf(this.#caller);
+    this.#sender ??= senderOf(this.#work.caller);
     return this.#sender;
   }
 
@@ -171,7 +167,10 @@ export class Examination {
     if (this.#has('force')) {
       // An operator has ended the lease with KFORCE, and its holder may still be working.
       if (isAcquired(lease)) this.#report.victim(lease, 'forced');
-    } else if (isGrantTo(lease, this.#caller) || !this.#examineIntrusion(lease, change, after)) {
+    } else if (
+      isGrantTo(lease, this.#work.caller) ||
+      !this.#examineIntrusion(lease, change, after)
+    ) {
       this.#examineOwnChange(lease, change);
     }
     // The overwrites of a busy cache would displace the extensions of locks.
@@ -186,9 +185,17 @@ export class Examination {
     if (lease.type !== 'string' && !isDeleted) return false;
 
     const keepsOwner = after?.token === lease.token;
-    const isRefused = this.state.recent.wasRefused(this.#caller, lease.key, this.keyspace.nowMs);
+    const isRefused = this.state.recent.wasRefused(
+      this.#work.caller,
+      lease.key,
+      this.keyspace.nowMs,
+    );
     // A throttle sends SETNX and then EXPIRE, whether or not SETNX has succeeded.
     if (isRefused && keepsOwner) return false;
+
+    // StackExchange.Redis compares the owner between WATCH and MULTI, through any connection.
+    // That stops a late holder, unless all holders have the same owner.
+    if (this.#watches(lease) && !this.#hasLapsedOwner(lease)) return false;
 
     // A late holder: a ShedLock job outlasts its lease, and then deletes the lock of the next job.
     const suspicion = this.#findSuspicion(lease, change);
@@ -207,6 +214,16 @@ export class Examination {
     else this.#examineOverwrite(lease, after);
     // Without names, another connection from the holder's host may belong to its pool.
     return !isSameClient(this.sender, holder);
+  }
+
+  #watches({ db, key }: Subject): boolean {
+    const work = this.#work;
+    return work.kind === 'transaction' && work.watched.some((it) => it.db === db && it.key === key);
+  }
+
+  /** Returns whether the owner is a constant, such as `1`, that an ended lease had too. */
+  #hasLapsedOwner({ key, value }: Lease): boolean {
+    return !looksRandom(value) && this.state.lapses.find(key)?.owners.includes(value) === true;
   }
 
   /** Returns the lapse to which a change of this lease seems to belong. */
@@ -266,7 +283,12 @@ export class Examination {
     if (change === 'release' || change === 'extend') this.#examineCloseCall(lease, change);
     // The client compares the owner itself, with GET before DEL. If it is ever late, the server
     // will see only its GET.
-    const hasCompared = recent.hasRead(this.#caller, lease.key, lease.token, this.keyspace.nowMs);
+    const hasCompared = recent.hasRead(
+      this.#work.caller,
+      lease.key,
+      lease.token,
+      this.keyspace.nowMs,
+    );
     if (hasCompared && looksRandom(lease.value)) recent.noteChecker(this.sender, lease.key);
   }
 
@@ -290,8 +312,18 @@ export class Examination {
     // The client may have sent the request in good time, before a failover.
     if (recent.mayBeRetry(nowMs, lease)) return;
     // A throttle sends SETNX and EXPIRE together, however little time the key has left.
-    if (recent.wasRefused(this.#caller, lease.key, nowMs, 0)) return;
+    if (recent.wasRefused(this.#work.caller, lease.key, nowMs, 0)) return;
+    if (!this.#losesLockBy(lease, nowMs + lengthMs / 10)) return;
     if (this.#isFromHolder(lease)) this.#report.closeCall(lease, change, { leftMs, lengthMs });
+  }
+
+  /** Returns whether a majority of the copies would have expired by this log time. */
+  #losesLockBy(lease: Lease, atMs: number): boolean {
+    const { copies } = this.state;
+    return copies.isMajority(lease, (db) => {
+      const other = this.keyspace.findStored(db, lease.key);
+      return copies.haveOneHolder(lease, other) && other.expiresAtMs < atMs;
+    });
   }
 
   /** Returns whether the key is a lock, and the request comes from its holder. */
@@ -313,7 +345,7 @@ export class Examination {
     const { nowMs } = this.keyspace;
     // Redisson's script creates its hash and then sets the first expiry. That is no extension.
     if (grantedAtMs(lease) === nowMs) return;
-    this.state.recent.noteExtension(lease.key, { atMs: nowMs, expiresAtMs });
+    this.state.recent.noteExtension(lease, { atMs: nowMs, expiresAtMs });
   }
 
   /* Leases that the request has found in its way. */
@@ -321,12 +353,21 @@ export class Examination {
   #examineRefusal(lease: Lease): void {
     const { recent, stuck, refusals } = this.state;
     const { nowMs } = this.keyspace;
-    recent.noteRefusal(this.#caller, lease.key, nowMs);
+    recent.noteRefusal(this.#work.caller, lease.key, nowMs);
     refusals.add(this.keyspace, lease, this.sender);
     stuck.noteWanted(lease, 'refusalCount', nowMs);
+    if (this.state.copies.mayExist(lease)) this.#learnList(lease);
     if (lease.type !== 'string') return;
     if (lease.expiresAtMs === NEVER) this.#examineEndlessLease(lease);
     else this.#examineRetry(lease);
+  }
+
+  /** A database that a leftover copy occupies shows only in the refusals of its list. */
+  #learnList(lease: Lease): void {
+    const { keyspace, state, sender } = this;
+    const owners = this.#calls[0]?.args.slice(-limits.ownerArgumentCountMax) ?? [];
+    const claim = { owners, client: sender, atMs: keyspace.nowMs };
+    state.copies.learn(lease, (db, key) => keyspace.findStored(db, key), keyspace.nowMs, claim);
   }
 
   /** Reports a lock that never expires, as redis-py's `Lock` without a timeout takes it. */
@@ -334,8 +375,11 @@ export class Examination {
     // A counter is created with `SETNX key 0`.
     if (lease.value === '0') return;
     // A program sets a default value with SETNX again and again. It is no rival of itself.
-    if (isGrantTo(lease, this.#caller)) return;
+    if (isGrantTo(lease, this.#work.caller)) return;
     if (!this.#isLock(lease)) return;
+    // The value of redis-mutex is its deadline, after which a rival takes over with GETSET.
+    const heldMs = this.keyspace.nowMs - grantedAtMs(lease);
+    if (isTimeNear(lease.value, this.state.wallMs - heldMs)) return;
     // Each lease gets one finding, however often a waiter retries.
     if (this.state.recent.findMark(lease) !== undefined) return;
     this.#report.noExpiry(lease);
@@ -361,6 +405,7 @@ export class Examination {
       // The holder asks whether it still has the lock, as Symfony's `isAcquired` does.
       if (this.names(ownersOf(lease).filter(looksRandom))) continue;
       this.state.stuck.noteWanted(lease, 'refusalCount', this.keyspace.nowMs);
+      if (this.state.copies.mayExist(lease)) this.#learnList(lease);
       // A script that reads a cached value or a job's hash, as BullMQ's do, was refused nothing.
       const isLock = isAcquired(lease) || lease.type === 'holders' || lease.type === 'zset';
       if (isLock) this.state.refusals.add(this.keyspace, lease, this.sender);
@@ -372,7 +417,7 @@ export class Examination {
     if (this.#hasMetLease) return;
     for (const lease of this.#findLocksOf(call)) {
       // The holder checks its own lease, as redis-py's `Lock.owned` does.
-      if (isGrantTo(lease, this.#caller)) continue;
+      if (isGrantTo(lease, this.#work.caller)) continue;
       this.state.stuck.noteWanted(lease, 'readCount', this.keyspace.nowMs);
     }
   }
@@ -397,7 +442,7 @@ export class Examination {
     for (const key of this.#runner.keysOf(call).slice(0, limits.observationCountMax)) {
       const lease = keyspace.findStored(db, key);
       const reading = { token: lease?.token ?? 0, atMs: keyspace.nowMs };
-      state.recent.noteReading(this.#caller, key, reading);
+      state.recent.noteReading(this.#work.caller, key, reading);
       if (state.lapses.find(key) !== undefined) this.#examineCheck({ db, key }, lease);
     }
   }
@@ -423,7 +468,7 @@ export class Examination {
     const { recent } = this.state;
     if (!recent.hasReadings) return;
     for (const key of this.#runner.keysOf(call).slice(0, limits.observationCountMax)) {
-      const hasMissed = recent.hasRead(this.#caller, key, 0, this.keyspace.nowMs);
+      const hasMissed = recent.hasRead(this.#work.caller, key, 0, this.keyspace.nowMs);
       if (!hasMissed) continue;
       const lease = this.keyspace.findStored(call.db, key);
       if (lease !== undefined && isAcquired(lease)) this.#report.fill(lease);
