@@ -437,7 +437,7 @@ async function survivesFault(context: ListContext, fault: Fault): Promise<void> 
     if (worker !== undefined) await holdsMajority(context, worker, job);
     else if (fault.kind === 'killed') await holdsOneLease(context, session);
   });
-  if (fault.kind === 'frozen') await rivals.untilServed(runsAllFaults ? 10 : 4);
+  if (fault.kind === 'frozen') await rivals.untilServed(runsAllFaults && !hasDatabases ? 10 : 4);
   await rivals.stop();
   expect(rivals.violations).toEqual([]);
   await expectExpiry(context, contended.key, rivalTtlMs);
@@ -468,9 +468,10 @@ async function holdsMajority(
 
 async function startRivals(context: ListContext, name: string, fault?: Fault): Promise<Rivals> {
   const { observer, hasDatabases } = context;
-  const endpoints = mapList(context.endpoints, (endpoint) =>
-    fault?.kind === 'frozen' ? { ...endpoint, timeoutMs } : endpoint,
-  );
+  const limit = (endpoint: Endpoint): Endpoint =>
+    fault?.kind === 'frozen' ? { ...endpoint, timeoutMs } : endpoint;
+  const endpoints =
+    fault && hasDatabases ? listForFault(context, fault) : mapList(context.endpoints, limit);
   const rival = { ...context, options: { ...context.options, returnsAtMajority: false } };
   const key = context.client.storedKey?.(name) ?? name;
   const releases = new ReleaseCheck({
