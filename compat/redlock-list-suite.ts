@@ -233,7 +233,7 @@ function listOf(
   return [endpointOf(1), ...group.ids.slice(1).map(endpointOf)];
 }
 
-/** Returns a node's client port: once for each database, as behind a load balancer, or else once. */
+/** Returns a node's client port, once for each database if the list has databases. */
 function throughOneNode(
   { group, endpoints, hasDatabases }: Pick<ListContext, 'group' | 'endpoints' | 'hasDatabases'>,
   id: number,
