@@ -18,6 +18,7 @@ use Illuminate\Cache\RedisStore as LaravelStore;
 use Illuminate\Cache\Repository;
 use Illuminate\Contracts\Cache\LockTimeoutException;
 use Illuminate\Redis\RedisManager;
+use malkusch\lock\exception\ExecutionOutsideLockException;
 use malkusch\lock\exception\LockReleaseException;
 use malkusch\lock\exception\TimeoutException;
 use malkusch\lock\mutex\PredisMutex;
@@ -212,12 +213,15 @@ final class PhpLockSession implements Session
                 }
             }
 
-            public function leave(): bool
+            public function leave(): ?bool
             {
                 try {
                     $this->unlock();
 
                     return true;
+                } catch (ExecutionOutsideLockException) {
+                    // It has asked no server, and the lease may still be in its last second.
+                    return null;
                 } catch (LockReleaseException) {
                     return false;
                 }
