@@ -121,13 +121,23 @@ export async function inDatabase<Result>(
 async function readCopies(call: Call, name: string, db: number): Promise<readonly Copy[]> {
   const lock = lockInfoOf(await call('KGET', name), name);
   if (lock === null || lock.kind !== undefined) return [];
-  const isStored = lock.ttlMs < 0 && (await call('KGET', name, 'ACQUIRED')) === null;
+  // A script fills a collection without a condition that the server could see.
+  const needsCondition = lock.owner !== null || lock.ttlMs < 0;
+  const isStored = needsCondition && (await call('KGET', name, 'ACQUIRED')) === null;
   const members = lock.owner === null ? await readMembers(call, name).catch(ignoreReplyError) : [];
   return lock.holders.map(({ token, owner }) => {
     const names = owner === null ? (members ?? []) : [owner];
-    const randomOwners = isStored ? [] : names.filter(looksRandom);
+    const randomOwners = isStored ? [] : names.filter(isLibraryOwner);
     return { db, token, owner: owner ?? undefined, randomOwners };
   });
+}
+
+/** rslock's owner is 20 raw bytes. Those of redsync and redlock-py may lack a digit. */
+function isLibraryOwner(owner: string): boolean {
+  const isBinary = /[\p{Cc}\p{Cs}]/u.test(owner.trim()) && encodeText(owner).length === 20;
+  const isBase64 = /^[\w+/-]{22}(==)?$/.test(owner) && /[a-z][A-Z]/.test(owner);
+  // Unrelated programs may use the same host name, such as prodappserver01.example.com.
+  return isBinary || isBase64 || (looksRandom(owner) && !/\.[a-z]+$/.test(owner));
 }
 
 async function readMembers(call: Call, name: string): Promise<readonly string[]> {

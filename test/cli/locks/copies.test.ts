@@ -30,7 +30,7 @@ function paste(text: string) {
   return run(...words.replaceAll("'", '').split(' '));
 }
 
-async function hold(databases: number[], value = owner, command = ['SET', 'k']) {
+async function hold(databases: number[], value: string | Buffer = owner, command = ['SETNX', 'k']) {
   const [name = '', ...args] = command;
   for (const db of databases)
     await redis
@@ -52,17 +52,17 @@ test.each([
   ],
   [
     [1, 2, 3],
-    ['SET', 'k'],
+    ['SETNX', 'k'],
   ],
   [
     [0, 1, 2],
-    ['SET', 'k'],
+    ['SETNX', 'k'],
   ],
   [
     [2, 3],
     ['ZADD', 'k', '1'],
   ],
-  [Array.from({ length: 14 }, (_, at) => at + 1), ['SET', 'k']],
+  [Array.from({ length: 14 }, (_, at) => at + 1), ['SETNX', 'k']],
 ])('get shows a list in %j, and one force frees only its copies', async (databases, command) => {
   await hold(databases, owner, command);
   await hold([15], rival);
@@ -90,7 +90,7 @@ test("force takes the list's owner or token", async () => {
   expect([(await run('force', 'k', '--token', `${reply[3]}`)).code, await held()]).toEqual([0, []]);
 });
 
-test.each([[Array<string>(3).fill('worker-01.example.com')], [[owner, rival, `${owner}0`]]])(
+test.each([[Array<string>(3).fill('prodappserver01.example.com')], [[owner, rival, `${owner}0`]]])(
   'the owners %j may be unrelated, so only their tokens release them',
   async (owners) => {
     for (const [at, each] of owners.entries()) await hold([at + 1], each);
@@ -112,6 +112,14 @@ test('force keeps to database 0 or to --db, and names the list that remains', as
   expect([(await paste(stderr)).code, await held()]).toEqual([0, []]);
 });
 
+test.each([
+  ['redsync', 'kQzXbTrLmWpAcVnHsYdEfg=='],
+  ['rslock', Buffer.from(owner + rival, 'hex')],
+])('force recognizes the owners of %s', async (_, value) => {
+  await hold([1, 2, 3], value);
+  expect([(await run('force', 'k')).code, await held()]).toEqual([0, []]);
+});
+
 test('two programs in other databases leave the lock free', async () => {
   await hold([1]);
   await hold([2], rival);
@@ -119,8 +127,8 @@ test('two programs in other databases leave the lock free', async () => {
   expect([(await run('force', 'k')).code, await held()]).toEqual([0, [1, 2]]);
 });
 
-test('force keeps a value that several databases store for good', async () => {
-  for (const db of [1, 2]) await redis.pipeline().select(db).set('k', owner).exec();
+test('force keeps a value that several databases have only stored', async () => {
+  for (const db of [1, 2]) await redis.pipeline().select(db).set('k', owner, 'EX', 600).exec();
   expect([(await run('force', 'k')).code, await held()]).toEqual([1, [1, 2]]);
 });
 
