@@ -1,7 +1,7 @@
 import type { ByteString } from '../base/byte-string.ts';
 import { limits } from '../base/limits.ts';
 import { digestOf } from '../commands/keys/set-options.ts';
-import { hasOwnerLength, isHeldBy } from '../commands/votes/levels.ts';
+import { hasOwnerLength, isHeldBy, mayBeUnique } from '../commands/votes/levels.ts';
 import { FLUSHES_LIST, OWNER_NOT_NAMED } from '../commands/votes/port-refusals.ts';
 import { idOf } from '../commands/votes/vote-mask.ts';
 import { hasListLease, isHeldByList } from '../commands/votes/vote-record.ts';
@@ -78,9 +78,7 @@ function weakensUnnamedList(
   const unnamed = changes.filter((change) => {
     const { before } = change;
     if (before === undefined) return false;
-    // The scripts of Symfony and of semaphores remove expired members, even if they then fail.
-    if (before.type === 'zset' && ownersOf(call).length > 0 && /rangebyscore/i.test(source))
-      return false;
+    if (before.type === 'zset' && isScriptOfRival(call, source, change)) return false;
     const owners = weakenedOwners(before, change);
     meter.step(owners.length);
     return owners.some((owner) => isHeldByList(keyspace, before, owner) && !isNamed(owner));
@@ -111,11 +109,19 @@ function isScriptOfHolder(
   changes: readonly KeyChange[],
 ): boolean {
   const [, , , key = ''] = call.args;
-  const before = changes.find((change) => change.db === db && change.key === key)?.before;
-  const after = keyspace.findStored(db, key);
-  // A script that overwrites another owner's string is no holder's.
-  const leases = before?.type === 'string' ? [before] : [before, after];
-  return ownersOf(call).some((owner) => leases.some((lease) => isHeldBy(lease, owner)));
+  const change = changes.find((each) => each.db === db && each.key === key);
+  const before = change === undefined ? keyspace.findStored(db, key) : change.before;
+  return ownersOf(call).some((owner) => isHeldBy(before, owner));
+}
+
+/**
+ * Returns whether a script asks to join a sorted set. Symfony and semaphores remove the expired
+ * members first, even if they then fail.
+ */
+function isScriptOfRival(call: PortCall, source: ByteString, { after }: KeyChange): boolean {
+  const owners = ownersOf(call);
+  const hasJoined = after?.type === 'zset' && owners.some((owner) => isHeldBy(after, owner));
+  return hasJoined || (owners.some(mayBeUnique) && /rangebyscore/i.test(source));
 }
 
 /** Returns the owners that the change has removed, or whose lease it has shortened. */

@@ -46,6 +46,14 @@ const anyType = [
   'RENAME other k',
   'FLUSHDB',
   'FLUSHALL',
+  [
+    'EVAL',
+    "redis.call('zadd', 'done', 1, ARGV[1]) redis.call('del', 'k')",
+    '2',
+    'done',
+    'k',
+    rival,
+  ],
   script("return redis.call('del', 'k')", rival, '1798761600000'),
   script("redis.call('set', 'new', 1) return redis.call('del', 'k')"),
   script("redis.call('set', 'new', 1) redis.pcall('flushdb')"),
@@ -58,7 +66,12 @@ const strings = [
   'APPEND k x',
   'DELEX k IFNE x',
 ];
-const sets = ['ZPOPMIN k', 'BZPOPMIN k 1', 'ZREMRANGEBYSCORE k -inf +inf'];
+const sets = [
+  script("redis.call('zremrangebyscore', 'k', 0, ARGV[1])", '1798761600000'),
+  'ZPOPMIN k',
+  'BZPOPMIN k 1',
+  'ZREMRANGEBYSCORE k -inf +inf',
+];
 
 test.each([
   ['string', setNx, [...anyType, ...strings]],
