@@ -66,12 +66,8 @@ describe.skipIf(!canRun)('balancer, Sentinel and cluster clients of one default 
     await untilWorking(workers, Date.now());
     const left = (await readLeftKeys(group, workers)).filter((key) => !leftBefore.includes(key));
     for (const worker of workers) {
-      // If Redisson resends an acquisition, it holds its reentrant lock twice, and unlocks once.
-      if (worker.name !== 'Redisson')
-        expect(
-          left.filter((key) => worker.releasedKeys.includes(key)),
-          worker.name,
-        ).toEqual([]);
+      const released = left.filter((key) => worker.releasedKeys.includes(key));
+      expect(released, worker.name).toEqual([]);
       record(worker, fault, {
         gapMs: worker.longestGapMs(faultMs),
         failedCount: worker.failures.length,
