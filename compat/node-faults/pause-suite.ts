@@ -39,6 +39,12 @@ export const canPause =
  * file would close them after about 4 s, which the longer pauses test.
  */
 const openSecondsMax = 7;
+
+/**
+ * In a longer pause, HAProxy ends a call after about this time, as a timeout would. redis-py then
+ * repeats its SET NX, and is refused by its own lease.
+ */
+const closedAfterMs = 3_000;
 /** By then, the workers of a frozen node have sent their next command, and none has timed out. */
 const inFlightMs = 2_500;
 /** Longer than a job, so that a rival meets the holder of a lease that has ended. */
@@ -217,14 +223,15 @@ interface Problem {
 /** Adds up the libraries' figures, and returns their problems. */
 async function judge(
   server: ServerProcess,
-  { contests, table }: Round,
+  { contests, table, pause }: Round,
   resumedAtMs: number,
 ): Promise<readonly Problem[]> {
   const connection = await Connection.open(server.port);
   onTestFinished(() => connection.close());
   const problems: Problem[] = [];
   for (const contest of contests) {
-    const { name: library, timeoutMs } = contest.contender;
+    const { name: library, timeoutMs: ownMs } = contest.contender;
+    const timeoutMs = pause.seconds > openSecondsMax ? Math.min(ownMs, closedAfterMs) : ownMs;
     const overlaps = violationsOf(contest.jobs);
     const left = await contest.readHeldKeys(connection);
     const lost = contest.keys.flatMap((key) => {
