@@ -154,7 +154,7 @@ test('shows the clients that wait, and how long they waited', async () => {
 test('findings and withheld changes are counted from 0, also in INFO', async () => {
   const counts = async () =>
     Object.fromEntries([...(await scrape())].filter(([name]) => /_(doctor|guard)_/.test(name)));
-  expect(Object.values(await counts())).toEqual([0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0]);
+  expect(Object.values(await counts())).toEqual([0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0]);
   const clients = await CarelessClients.open(server.addresses[0]?.port ?? 0);
   await clients.mailer.send('CONFIG', 'SET', 'guard-locks', 'guarded:*');
   await clients.releaseLate('mail');
@@ -163,6 +163,7 @@ test('findings and withheld changes are counted from 0, also in INFO', async () 
   clients.close();
   expect(await counts()).toMatchObject({
     'fencepost_doctor_findings_total{kind="late-holder"}': 2,
+    'fencepost_doctor_findings_total{kind="mixed-databases"}': 0,
     'fencepost_doctor_findings_total{kind="lock-taken-away"}': 1,
     fencepost_doctor_redlock_lists_total: 0,
     fencepost_doctor_serious_findings_total: 2,
