@@ -1,4 +1,5 @@
 import { FencepostError } from '../base/errors.ts';
+import { lastErrorsField } from '../base/last-error.ts';
 import type { Log } from '../base/log.ts';
 import { timing } from '../base/timing.ts';
 import { decodeEffects } from '../keyspace/effect.ts';
@@ -61,6 +62,8 @@ export interface AcceptanceOptions {
   /** The nodes in `--peers`. Some of them may have joined after this data was written. */
   readonly listedNodeIds?: readonly number[] | undefined;
   readonly leap?: PendingLeap | undefined;
+  /** Returns why a link to or from a peer is down. */
+  readonly findLastError?: ((nodeId: number) => string | undefined) | undefined;
   readonly log: Log;
   /** Called after a partition has begun its election. */
   readonly onProgress: () => void;
@@ -149,7 +152,9 @@ export class Acceptance {
         : 'the data folder is a copy, so this node waits for the others, which may know more';
     const advice =
       'start them; if they are gone, see docs/operate/recover.md#a-node-is-not-accepted';
-    this.#options.log(`${what}; ${advice}`, { waitingFor: silent.join() }, 'warn');
+    const { log, findLastError } = this.#options;
+    const nodes = silent.map((nodeId) => ({ nodeId, lastError: findLastError?.(nodeId) }));
+    log(`${what}; ${advice}`, { waitingFor: silent.join(), ...lastErrorsField(nodes) }, 'warn');
   }
 
   /**

@@ -211,11 +211,14 @@ export class Administration {
 
   #timeoutReply(change: Change): Reply {
     const seconds = limits.clusterChangeMs / 1000;
+    const lastError = this.#cluster.findLastError(change.nodeId);
+    const cause =
+      lastError === undefined ? '' : `; last error with node ${change.nodeId}: ${lastError}`;
     if (change.kind === 'transfer') {
-      return error(`ERR the change has not taken effect after ${seconds} seconds`);
+      return error(`ERR the change has not taken effect after ${seconds} seconds${cause}`);
     }
     const state = `is still in progress after ${seconds} seconds and continues automatically`;
-    return error(`ERR the change ${state}; run FENCEPOST STATUS to see its progress`);
+    return error(`ERR the change ${state}; run FENCEPOST STATUS to see its progress${cause}`);
   }
 
   #findPartitions(partition: number | 'all'): readonly Partition[] {

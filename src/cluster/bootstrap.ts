@@ -3,6 +3,7 @@ import path from 'node:path';
 import { ByteReader, ByteWriter } from '../base/byte-codec.ts';
 import { crc32c } from '../base/crc32c.ts';
 import type { FencepostError } from '../base/errors.ts';
+import { lastErrorsField, withLastError } from '../base/last-error.ts';
 import { limits } from '../base/limits.ts';
 import type { Log } from '../base/log.ts';
 import { protocolVersions } from '../base/versions.ts';
@@ -176,6 +177,7 @@ export class Bootstrap implements WaitingNode {
   readonly #members = new Set<number>();
   #reconnect: () => void = () => undefined;
   #isLinked: (nodeId: number) => boolean = () => false;
+  #findLastError: (nodeId: number) => string | undefined = () => undefined;
   #resolve: (entry: Entry) => void = () => undefined;
   #reject: (reason: FencepostError) => void = () => undefined;
 
@@ -198,8 +200,11 @@ export class Bootstrap implements WaitingNode {
   }
 
   /** Starts the bootstrap once the transport is open. */
-  begin(port: Pick<Transport, 'isUp'> & { readonly reconnect: () => void }): void {
+  begin(
+    port: Pick<Transport, 'isUp' | 'findLastError'> & { readonly reconnect: () => void },
+  ): void {
     this.#isLinked = (nodeId) => port.isUp(nodeId);
+    this.#findLastError = (nodeId) => port.findLastError(nodeId);
     this.#reconnect = port.reconnect;
     this.#maybeFound();
   }
@@ -287,15 +292,22 @@ export class Bootstrap implements WaitingNode {
 
   reasonToWait(): string {
     if (this.#members.size > 0) {
-      const [reason = 'it has no leader, or is not reachable'] = this.#refusals.values();
+      const state = withLastError(
+        'it has no leader, or is not reachable',
+        this.#findError(this.#members),
+      );
+      const [reason = state] = this.#refusals.values();
       return `joining the cluster of node ${[...this.#members].join(', ')}: ${reason}`;
     }
-    if (!this.#mayFound) return 'waiting for a member of the cluster that this node belongs to';
+    if (!this.#mayFound) {
+      const state = 'waiting for a member of the cluster that this node belongs to';
+      return withLastError(state, this.#findError(this.#others));
+    }
     const missing = this.#missing().map((nodeId) => {
       const isLinked = this.#waiting.has(nodeId) && this.#isLinked(nodeId);
       const state = isLinked
         ? 'belongs to a cluster, but has lost its data (or has --join yes)'
-        : 'not reachable';
+        : withLastError('not reachable', this.#findLastError(nodeId));
       const reason = this.#refusals.get(nodeId) ?? state;
       return `node ${nodeId} at ${this.#options.peers.get(nodeId)}: ${reason}`;
     });
@@ -312,6 +324,11 @@ export class Bootstrap implements WaitingNode {
     }
     const create = 'to create a new cluster, run "fencepost cluster init" on one node';
     return `${create}; to keep the data of a single node, run "fencepost grow" there instead`;
+  }
+
+  #findError(nodeIds: Iterable<number>): string | undefined {
+    const nodes = [...nodeIds].map((id) => ({ nodeId: id, lastError: this.#findLastError(id) }));
+    return lastErrorsField(nodes).lastErrors;
   }
 
   get #creator(): number {
@@ -488,7 +505,7 @@ export async function openEntrance(options: EnterOptions): Promise<Entrance> {
       learn(hello);
     },
     onRefused: (nodeId, refusal) => bootstrap.refused(nodeId, refusal),
-    // Peers that are down or still starting are normal here, but a slow step must be named.
+    // Peers that are down or still starting are normal here, unlike slow steps and TLS errors.
     log: (message, details) => {
       if (isOpen) options.log(message, details, 'debug');
     },
@@ -510,7 +527,11 @@ export async function openEntrance(options: EnterOptions): Promise<Entrance> {
   const enter = async (): Promise<Entry> => {
     try {
       transport.setPeers(dialled());
-      bootstrap.begin({ isUp: (nodeId) => transport.isUp(nodeId), reconnect });
+      bootstrap.begin({
+        isUp: (nodeId) => transport.isUp(nodeId),
+        findLastError: (nodeId) => transport.findLastError(nodeId),
+        reconnect,
+      });
       return await bootstrap.result;
     } finally {
       await close();

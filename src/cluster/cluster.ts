@@ -143,6 +143,11 @@ export class Cluster {
     };
   }
 
+  /** Returns why a link to or from a peer is down. */
+  findLastError(nodeId: number): string | undefined {
+    return this.#options.findLastError?.(nodeId);
+  }
+
   /** Returns the last hello received from a peer. */
   helloOf(nodeId: number): PeerHello | undefined {
     return this.health.helloOf(nodeId);

@@ -1,7 +1,9 @@
+import { lastErrorsField } from '../base/last-error.ts';
 import type { Log } from '../base/log.ts';
 import { type ClockComparison, compareClocks } from '../commands/server/clock-comparison.ts';
 import {
   type ClusterGroup,
+  type ClusterNode,
   type ClusterView,
   differingSettingsOf,
   hasNoData,
@@ -49,7 +51,7 @@ export class HealthLog {
     }
     this.#checkLeaders(partitions, groups);
     const nodes = view.nodes();
-    this.#checkVoters(groups, problemsOf(nodes));
+    this.#checkVoters(groups, nodes);
     this.#checkSettings(differingSettingsOf(nodes));
     this.#checkClocks(compareClocks(nodes));
   }
@@ -93,7 +95,8 @@ export class HealthLog {
     this.#log(reason, { partitions: leaderless }, 'warn');
   }
 
-  #checkVoters(groups: readonly ClusterGroup[], problems: readonly string[]): void {
+  #checkVoters(groups: readonly ClusterGroup[], nodes: readonly ClusterNode[]): void {
+    const problems = problemsOf(nodes);
     const nodeIds = new Set(groups.flatMap(({ unreachable }) => unreachable));
     const unreachable = [...nodeIds].sort((left, right) => left - right).join(',');
     const faults = unreachable + problems.join();
@@ -103,9 +106,10 @@ export class HealthLog {
       return;
     this.#faults = faults;
     if (faults === '') return this.#log('all voters are reachable again', {});
+    const details = { unreachable, ...lastErrorsField(nodes) };
     if (problems.length > 0) {
       const advice = 'see docs/operate/troubleshoot.md#a-node-is-unhealthy';
-      return this.#log(`degraded: ${problems.join('; ')}; ${advice}`, { unreachable }, 'warn');
+      return this.#log(`degraded: ${problems.join('; ')}; ${advice}`, details, 'warn');
     }
     const { voterCount, reachableCount } = redundancyOf(groups);
     const state = `degraded: ${reachableCount} of ${voterCount} voters reachable`;
@@ -114,7 +118,7 @@ export class HealthLog {
       2 * reachableCount > voterCount
         ? 'restart or replace the unreachable nodes'
         : 'restart the unreachable nodes; if they are lost for good, see docs/operate/recover.md';
-    this.#log(`${state}; ${advice}`, { unreachable }, 'warn');
+    this.#log(`${state}; ${advice}`, details, 'warn');
   }
 }
 

@@ -1,4 +1,5 @@
 import { FencepostError, restartAdvice } from '../base/errors.ts';
+import { withLastError } from '../base/last-error.ts';
 import { protocolVersions } from '../base/versions.ts';
 import { type PeerHello, refusalCodes } from '../transport/handshake.ts';
 import { Transport } from '../transport/transport.ts';
@@ -54,7 +55,8 @@ export async function confirmNewNodes(first: FirstNode): Promise<void> {
   });
   await transport.close();
   const problems = others.flatMap(({ nodeId, address }) => {
-    const problem = answers.has(nodeId) ? answers.get(nodeId) : 'it is not reachable';
+    const silence = withLastError('it is not reachable', transport.findLastError(nodeId));
+    const problem = answers.has(nodeId) ? answers.get(nodeId) : silence;
     return problem === undefined ? [] : [`node ${nodeId} at ${address}: ${problem}`];
   });
   if (problems.length === 0) return;

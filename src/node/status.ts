@@ -219,6 +219,7 @@ function nodesOf(
         redlockPort: hello?.redlockPort,
         state: cluster.health.stateOf(nodeId),
         unreached: cluster.health.unreachedBy(nodeId),
+        lastError: cluster.findLastError(nodeId),
         settings: cluster.settings.of(nodeId),
         clockOffsetMs: cluster.clocks.findOffsetMs(nodeId),
         hasTokenWarning: cluster.health.hasTokenWarning(nodeId),

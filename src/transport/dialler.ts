@@ -1,7 +1,8 @@
 import { isIP, type Socket } from 'node:net';
-import { connect as connectTls } from 'node:tls';
+import { TLSSocket } from 'node:tls';
 import { isLoopbackAddress } from '../base/address.ts';
 import { assertNever } from '../base/errors.ts';
+import { printableError } from '../base/last-error.ts';
 import { limits } from '../base/limits.ts';
 import { Dial } from '../dial/dial.ts';
 import type { HostName } from '../dial/host-name.ts';
@@ -17,6 +18,7 @@ import {
 } from './handshake.ts';
 import type { LinkContext } from './links.ts';
 import { keyingMaterialOf, PeerConnection } from './peer-connection.ts';
+import { dialTls, watchTlsFailure } from './tls-dial.ts';
 
 export interface DiallerEvents {
   /** Called after a handshake. The other events concern this connection. */
@@ -71,6 +73,10 @@ export class Dialler {
   #wrongAddress: string | undefined;
   /** The state of the link according to the log. */
   #loggedState: 'up' | 'down' | undefined;
+  /** The address that accepted the last TCP connection, unless a later one has failed. */
+  #reachedAddress: string | undefined;
+  #dialError: string | undefined;
+  #incomingError: string | undefined;
 
   constructor(peer: PeerAddress, context: LinkContext, events: DiallerEvents) {
     this.#peer = peer;
@@ -84,6 +90,18 @@ export class Dialler {
     this.#deadline = new GrowingDeadline({ msMin: handshakeMs, msMax: deadlineMsMax });
   }
 
+  /** Why the last connections to and from the peer have failed, unless later ones succeeded. */
+  get lastError(): string | undefined {
+    const errors = [this.#dialError, this.#incomingError].filter((each) => each !== undefined);
+    return errors.length === 0 ? undefined : printableError(errors.join('; '));
+  }
+
+  /** A caller whose TLS handshake fails hasn't sent its id, so only its address identifies it. */
+  noteIncomingFailure(address: string, reason: string): void {
+    if (address !== this.#reachedAddress) return;
+    this.#incomingError = `TLS handshake from ${address} failed: ${reason}`;
+  }
+
   /**
    * Dials without waiting for the backoff, because the peer is known to be reachable.
    *
@@ -91,6 +109,7 @@ export class Dialler {
    */
   redialNow(seenAddress = this.#seenAddress): void {
     this.#seenAddress = seenAddress?.replace(/^::ffff:(?=\d+\.)/, '');
+    this.#incomingError = undefined;
     this.#backoffMs = this.#context.timings.backoffMsMin;
     this.#dialAtMs = 0;
     this.#maybeDial(this.#context.monotonicMs());
@@ -110,7 +129,7 @@ export class Dialler {
       const reason = describeOverdue(oldest, this.#deadline.ms);
       this.#deadline.grow(nowMs);
       this.#abandon(oldest);
-      this.#logDown(reason);
+      this.#noteDown(reason);
     }
     this.#maybeDial(nowMs);
   }
@@ -135,6 +154,7 @@ export class Dialler {
     if (second !== undefined) this.#abandon(second);
     if (oldest !== undefined) {
       const detail = describeOverdue(oldest, Math.round(nowMs - oldest.stepStartMs));
+      this.#dialError ??= detail;
       this.#context.logDelay('info', this.#label, 'connecting to a peer is slow', detail);
       this.#context.crashes.dialFailed(this.#peer.nodeId, this.#isGone());
     }
@@ -157,6 +177,8 @@ export class Dialler {
         choose: (addresses) => this.#choose(addresses),
         onConnected: (socket, address) => this.#greet(attempt, socket, address),
         onFailed: ({ code = '', message }) => {
+          this.#reachedAddress = undefined;
+          this.#incomingError = undefined;
           const reason = attempt.dial.addresses.length === 0 && this.#findForeignAddress();
           this.#failed(attempt, reason || message, refusalErrors.has(code));
         },
@@ -204,6 +226,8 @@ export class Dialler {
   #greet(attempt: Attempt, plain: Socket, address: string): void {
     const socket = this.#maybeUseTls(attempt, plain);
     const wasRefused = watchRefusal(socket);
+    const findTlsFailure = socket instanceof TLSSocket ? watchTlsFailure(socket) : undefined;
+    this.#reachedAddress = address;
     const handshake = new DiallerHandshake({
       ...this.#context.newHandshake(this.#refusedSecretCount),
       keyingMaterial: keyingMaterialOf(socket),
@@ -224,7 +248,9 @@ export class Dialler {
         if (attempt.step === 'done') return this.#ended(connection, reason, isLost);
         this.#wrongAddress = address;
         this.#skipsTls = attempt.step === 'tls' && this.#context.tls?.allowsPlain === true;
-        this.#failed(attempt, reason, isLost && wasRefused());
+        const tlsFailure = isLost ? findTlsFailure?.() : undefined;
+        const text = tlsFailure === undefined ? reason : `TLS handshake failed: ${tlsFailure}`;
+        this.#failed(attempt, text, isLost && wasRefused());
       },
     });
     attempt.address = address;
@@ -239,12 +265,9 @@ export class Dialler {
     this.#skipsTls = false;
     this.#begin(attempt, skipsTls ? 'greeting' : 'tls');
     if (skipsTls) return socket;
-    return connectTls({
-      socket,
-      secureContext: tls.certificates.context,
-      // The cluster secret identifies the peer; see `handshake.ts`.
-      checkServerIdentity: () => undefined,
-    }).once('secureConnect', () => this.#begin(attempt, 'greeting'));
+    return dialTls(socket, tls.certificates).once('secureConnect', () =>
+      this.#begin(attempt, 'greeting'),
+    );
   }
 
   #begin(attempt: Attempt, step: Attempt['step']): void {
@@ -276,6 +299,7 @@ export class Dialler {
 
   #connected(attempt: Attempt, connection: PeerConnection, peer: Peer): void {
     attempt.step = 'done';
+    this.#dialError = undefined;
     if (attempt.address === this.#wrongAddress) this.#wrongAddress = undefined;
     this.#backoffMs = this.#context.timings.backoffMsMin;
     // The limiter must not suppress this line, because it ends a problem. It limits the lines that
@@ -333,10 +357,11 @@ export class Dialler {
     const { monotonicMs, timings } = this.#context;
     this.#dialAtMs = monotonicMs() + this.#backoffMs * (0.5 + Math.random() / 2);
     this.#backoffMs = Math.min(this.#backoffMs * 2, timings.backoffMsMax);
-    this.#logDown(reason);
+    this.#noteDown(reason);
   }
 
-  #logDown(reason: string): void {
+  #noteDown(reason: string): void {
+    this.#dialError = reason;
     const level = this.#isJoining ? 'debug' : 'info';
     this.#isJoining = false;
     const isLogged = this.#context.log(level, this.#label, 'link to a peer is down', reason);

@@ -54,8 +54,8 @@ const probeMs = 4_000;
  */
 export class DialledLink {
   readonly peer: PeerAddress;
+  readonly dialler: Dialler;
   readonly #context: LinkContext;
-  readonly #dialler: Dialler;
   /**
    * How long the peer may be silent while much data is in flight. On a thin link, that data fills
    * the routers' queues and holds up the peer's pings. A large packet starts again on each
@@ -69,7 +69,7 @@ export class DialledLink {
     this.#context = context;
     const { silenceMs, deadlineMsMax } = context.timings;
     this.#busySilence = new GrowingDeadline({ msMin: silenceMs, msMax: deadlineMsMax });
-    this.#dialler = new Dialler(peer, context, {
+    this.dialler = new Dialler(peer, context, {
       onConnected: (connection, answered) => this.#establish(connection, answered),
       onHeard: (nowMs) => this.#heard(nowMs),
       onFrame: (body) => this.#receiveItems(body),
@@ -91,12 +91,12 @@ export class DialledLink {
 
   /** See `Dialler.redialNow`. */
   redialNow(seenAddress?: string): void {
-    this.#dialler.redialNow(seenAddress);
+    this.dialler.redialNow(seenAddress);
   }
 
   /** Called several times per second to dial, to send pings and to detect timeouts. */
   sweep(nowMs: number, mayTimeOut: boolean): void {
-    this.#dialler.sweep(nowMs, mayTimeOut);
+    this.dialler.sweep(nowMs, mayTimeOut);
     if (this.#established === undefined) return;
     const { connection, queue } = this.#established;
     const { silenceMs, pingMs } = this.#context.timings;
@@ -111,7 +111,7 @@ export class DialledLink {
   /** Stops dialling. Packets in the queue are still sent, and `onLink` reports the link as down. */
   close(): void {
     this.#established?.queue.flush();
-    this.#dialler.close();
+    this.dialler.close();
     if (this.#established === undefined) return;
     this.#established.connection.finish();
     this.#down();
@@ -334,6 +334,10 @@ export class IncomingLinks {
   sweep(nowMs: number, mayTimeOut: boolean): void {
     if (mayTimeOut) this.#endLateHandshakes(nowMs);
     for (const link of this.#established.values()) link.sweep(nowMs, mayTimeOut);
+  }
+
+  has(nodeId: number): boolean {
+    return this.#established.has(nodeId);
   }
 
   /** Closes the link from a node, if there is one. */

@@ -100,6 +100,11 @@ export class Transport implements TransportPort {
     return this.#dialled.get(nodeId)?.up ?? false;
   }
 
+  /** Returns why a link to or from the peer is down. */
+  findLastError(nodeId: number): string | undefined {
+    return this.#dialled.get(nodeId)?.dialler.lastError;
+  }
+
   /** Sends the queued packets and closes all links. No events are reported after this call. */
   async close(): Promise<void> {
     if (this.#closed) return;
@@ -145,7 +150,10 @@ export class Transport implements TransportPort {
       onAccepted: add,
       onPlain: allowsPlain ? add : undefined,
       onFailed: (address, reason) => {
-        this.#context.log('warn', address, 'TLS handshake on the peer port failed', reason);
+        this.#context.logDelay('warn', address, 'TLS handshake on the peer port failed', reason);
+        for (const [nodeId, { dialler }] of this.#dialled) {
+          if (!this.#incoming.has(nodeId)) dialler.noteIncomingFailure(address, reason);
+        }
       },
     });
   }

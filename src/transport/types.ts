@@ -57,7 +57,7 @@ export interface TransportOptions extends TransportEvents {
    */
   accept(hello: PeerHello, direction: LinkDirection): Refusal | undefined;
   readonly log: Log;
-  /** Logs slow connections, and DNS lookups that are slow or fail. The default is `log`. */
+  /** Logs slow connections, failed TLS handshakes and DNS problems. The default is `log`. */
   readonly logDelay?: Log;
   /** Replaces the process clock in tests. */
   readonly monotonicMs?: () => number;

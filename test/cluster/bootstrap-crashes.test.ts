@@ -127,7 +127,11 @@ class Machines {
     const reconnect = (): void => {
       process.epoch += 1;
     };
-    bootstrap.begin({ isUp: (peer) => this.#processes.has(peer), reconnect });
+    bootstrap.begin({
+      isUp: (peer) => this.#processes.has(peer),
+      findLastError: () => undefined,
+      reconnect,
+    });
     // `openEntrance` gives members enough time to connect before the node may create a cluster.
     if (this.begun.has(addedNode)) bootstrap.linked(this.#helloOf(addedNode), false);
   }

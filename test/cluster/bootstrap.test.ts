@@ -47,7 +47,11 @@ class Hosts {
     this.#running.set(nodeId, node);
     void node.result.then((entry) => this.entries.set(nodeId, entry));
     const isUp = (peer: number): boolean => this.#running.has(peer);
-    node.begin({ isUp, reconnect: () => this.#queue.push(() => this.#connect(nodeId)) });
+    node.begin({
+      isUp,
+      findLastError: (peer) => (isUp(peer) ? undefined : 'refused'),
+      reconnect: () => this.#queue.push(() => this.#connect(nodeId)),
+    });
     this.#connect(nodeId);
     return node;
   }
@@ -123,7 +127,7 @@ describe('a new cluster', () => {
     second.requestCluster(0);
     await hosts.settle();
     expect(hosts.foundingIds()).toEqual([undefined, undefined, undefined]);
-    expect(second.reasonToWait()).toBe('waiting for node 3 at host3:1: not reachable');
+    expect(second.reasonToWait()).toBe('waiting for node 3 at host3:1: not reachable (refused)');
     hosts.start(3);
     await hosts.settle();
     expect(hosts.entries.get(1)?.kind).toBe('founder');

@@ -182,6 +182,7 @@ function statusJson(status: ClusterStatus): string {
     nodes: status.nodes.map((node) => ({
       ...nodeSummaryOf(node),
       wantedRole: node.wanted ?? null,
+      lastError: node.error,
     })),
     partitions,
   });
@@ -196,7 +197,7 @@ function statusText(status: ClusterStatus, isTerminal: boolean): string {
   const isShort = hasOnePartition(partitions) && isTerminal;
   const tables = `${nodeTable(status, isShort)}\n${partitionTable(partitions, isShort)}`;
   const notes = `${redlockLines(status)}${waitingLines(partitions)}${warningLines(status)}`;
-  return `${summary}\n\n${tables}${notes}`;
+  return `${summary}\n\n${tables}${errorLines(status)}${notes}`;
 }
 
 /** The suffix shown after a node's current role while the role is changing. */
@@ -235,6 +236,13 @@ function partitionTable(partitions: ClusterStatus['partitions'], isShort: boolea
     heads.slice(2),
     rows.slice(1).map((row) => row.slice(2)),
   );
+}
+
+function errorLines({ nodes }: ClusterStatus): string {
+  const lines = nodes.flatMap(({ id, error }) =>
+    error === undefined ? [] : `last error with node ${id}: ${error}\n`,
+  );
+  return lines.length === 0 ? '' : `\n${lines.join('')}`;
 }
 
 /** Returns the addresses to paste into a Redlock library, if any voter has that port. */

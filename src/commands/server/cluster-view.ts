@@ -25,6 +25,8 @@ export interface ClusterNode {
   readonly state: NodeState;
   /** The IDs of the nodes that this one reaches, but the member doesn't. */
   readonly unreached: readonly number[];
+  /** Why a link between this node and the member is down. */
+  readonly lastError?: string | undefined;
   readonly role: ClusterNodeRole;
   /** The role that an operator has requested for the member, until the change is complete. */
   readonly requestedRole?: 'voter' | 'learner' | 'removed' | undefined;
