@@ -35,7 +35,7 @@ beforeAll(async () => {
   fs.symlinkSync(join(root, 'bin/fencepost.js'), join(folder, 'bin/fencepost'));
   tlsPort = await findFreePort();
   fs.writeFileSync(join(workstation, `fencepost-${fencepostVersion}.tgz`), '');
-  setUp(workstation, ['127.0.0.1'], { prefix: 'app:' });
+  await setUp(workstation, ['127.0.0.1'], { prefix: 'app:' });
   const variables = join(workstation, 'cluster.env');
   fs.appendFileSync(variables, `FENCEPOST_NODES=127.0.0.1:${tlsPort}\n`);
   for (const home of homes) {

@@ -20,6 +20,6 @@ export function addSetup(cluster: Command): void {
     .option('--renew', 'sign a new certificate, which is valid for a year')
     .action(async (addresses: readonly string[], flags: SetupFlags) => {
       const { setUp } = await import('./setup.ts');
-      process.stdout.write(setUp(process.cwd(), addresses, flags));
+      process.stdout.write(await setUp(process.cwd(), addresses, flags));
     });
 }

@@ -24,11 +24,15 @@ import {
  * @returns the text to print
  * @throws FencepostError if an argument or a file is invalid. Nothing has changed then
  */
-export function setUp(folder: string, addresses: readonly string[], flags: SetupFlags): string {
+export async function setUp(
+  folder: string,
+  addresses: readonly string[],
+  flags: SetupFlags,
+): Promise<string> {
   let draft: Draft | undefined;
   try {
     draft = new Draft(folder);
-    const report = update(draft, addresses, flags);
+    const report = await update(draft, addresses, flags);
     draft.save();
     return report;
   } catch (failure) {
@@ -39,7 +43,11 @@ export function setUp(folder: string, addresses: readonly string[], flags: Setup
   }
 }
 
-function update(draft: Draft, addresses: readonly string[], flags: SetupFlags): string {
+async function update(
+  draft: Draft,
+  addresses: readonly string[],
+  flags: SetupFlags,
+): Promise<string> {
   // A file that an existing cluster has lost must not silently get new secrets or default settings.
   const isNew = !draft.has(configFile) && !draft.has('cluster.env');
   const known = isNew ? [] : membersOf(readNodeSettings(draft).config.text('peers'));

@@ -20,10 +20,10 @@ const statOf = (name: string) => fs.statSync(join(folder, name));
 const contents = () => new Map(names().map((it) => [it, statOf(it).isFile() ? read(it) : '']));
 const certificate = () => new X509Certificate(read('node-1/fencepost/node.crt'));
 
-beforeEach(() => {
+beforeEach(async () => {
   folder = fs.mkdtempSync(join(tmpdir(), "fencepost's setup-"));
   write(`fencepost-${fencepostVersion}.tgz`, 'archive');
-  output = setUp(folder, addresses, flags);
+  output = await setUp(folder, addresses, flags);
   return () => fs.rmSync(folder, { recursive: true });
 });
 
@@ -35,10 +35,10 @@ test('the guide shows the printed commands, and takes a lock with its tenth comm
   expect(commands.at(-1)).toMatch(/^fencepost run /);
 });
 
-test("all files are private, and the nodes get neither the CA's key nor a password", () => {
+test("all files are private, and the nodes get neither the CA's key nor a password", async () => {
   expect(names().filter((name) => (statOf(name).mode & 0o077) !== 0)).toEqual([]);
   write('fencepost/users.acl.original', read('fencepost/users.acl'));
-  setUp(folder, [], {});
+  await setUp(folder, [], {});
   const shipped = [...contents()].filter(([name]) => name.startsWith('node-')).join();
   for (const name of ['ca.key', 'admin.password', 'app.password']) {
     expect(shipped + output).not.toContain(read(name).trim());
@@ -46,18 +46,18 @@ test("all files are private, and the nodes get neither the CA's key nor a passwo
   expect(output).not.toContain(read('fencepost/cluster-secret').trim());
 });
 
-test('a second run changes nothing, and needs no key of the CA', () => {
+test('a second run changes nothing, and needs no key of the CA', async () => {
   fs.rmSync(join(folder, 'ca.key'));
   const before = contents();
-  setUp(folder, addresses.toReversed(), flags);
+  await setUp(folder, addresses.toReversed(), flags);
   expect(contents()).toEqual(before);
 });
 
-test('a new address changes only the lists and the certificate, and keeps edits', () => {
+test('a new address changes only the lists and the certificate, and keeps edits', async () => {
   const edited = ['cluster.env', 'prometheus-job.yml', 'fencepost/fencepost.conf'];
   for (const name of edited) write(name, `${read(name)}# mine\n`.replaceAll('\n', '\r\n'));
   const before = contents();
-  const report = setUp(folder, addresses.with(1, '10.0.0.9'), {});
+  const report = await setUp(folder, addresses.with(1, '10.0.0.9'), {});
   expect(report).toContain('node 2: 10.0.0.9 (was 10.0.0.2)');
   expect(printedCommands(report)).toMatch(/^scp -rp node-2 10.0.0.9:/);
   for (const [name, text] of contents()) {
@@ -68,19 +68,19 @@ test('a new address changes only the lists and the certificate, and keeps edits'
   expect(certificate().subjectAltName).toMatch(/^[^2]*10.0.0.9[^2]*DNS:locks.internal$/);
 });
 
-test('a renewed certificate keeps its names', () => {
-  const report = setUp(folder, ['fd00::1', 'b.example', '10.0.0.3'], { name: ['fd00::9'] });
+test('a renewed certificate keeps its names', async () => {
+  const report = await setUp(folder, ['fd00::1', 'b.example', '10.0.0.3'], { name: ['fd00::9'] });
   expect(report).toContain("node-1 '[fd00::1]:' && ssh -t fd00::1 ");
   const before = certificate();
-  setUp(folder, [], { renew: true });
+  await setUp(folder, [], { renew: true });
   expect(certificate().serialNumber).not.toBe(before.serialNumber);
   expect(certificate().subjectAltName).toBe(before.subjectAltName);
 });
 
-test("a removed node's folder is deleted, but no folder of the operator", () => {
+test("a removed node's folder is deleted, but no folder of the operator", async () => {
   fs.mkdirSync(join(folder, 'node-4'));
-  expect(() => setUp(folder, [...addresses, '10.0.0.4'], {})).toThrow('move it aside');
-  setUp(folder, addresses.slice(1), {});
+  await expect(setUp(folder, [...addresses, '10.0.0.4'], {})).rejects.toThrow('move it aside');
+  await setUp(folder, addresses.slice(1), {});
   expect(names().filter((name) => /^node-\d$/.test(name))).toEqual(['node-2', 'node-3', 'node-4']);
 });
 
@@ -96,26 +96,26 @@ test.for([
   ['fencepost/node.crt', '', 'no certificate'],
   ['app.password', 'another', 'lacks the password in app.password'],
   ['ca.key', undefined, 'needs ca.key'],
-] as const)('nothing changes if %s is %j', ([name, text, message]) => {
+] as const)('nothing changes if %s is %j', async ([name, text, message]) => {
   if (text === undefined) fs.rmSync(join(folder, name));
   else write(name, text);
   const before = contents();
-  expect(() => setUp(folder, [...addresses, '10.0.0.4'], {})).toThrow(message);
+  await expect(setUp(folder, [...addresses, '10.0.0.4'], {})).rejects.toThrow(message);
   expect(contents()).toEqual(before);
 });
 
-test('a prefix can neither add rules nor change an existing user', () => {
-  expect(() => setUp(folder, [], { prefix: 'a +@all' })).toThrow('takes letters');
-  expect(() => setUp(folder, [], { prefix: 'other:' })).toThrow('edit the user app');
+test('a prefix can neither add rules nor change an existing user', async () => {
+  await expect(setUp(folder, [], { prefix: 'a +@all' })).rejects.toThrow('takes letters');
+  await expect(setUp(folder, [], { prefix: 'other:' })).rejects.toThrow('edit the user app');
 });
 
-test('an expired certificate goes to no node', () => {
+test('an expired certificate goes to no node', async () => {
   vi.setSystemTime(Date.parse(certificate().validTo) + 1000);
   onTestFinished(() => void vi.useRealTimers());
-  expect(() => setUp(folder, [], {})).toThrow('use --renew');
+  await expect(setUp(folder, [], {})).rejects.toThrow('use --renew');
 });
 
-test.for(['ca.crt', 'fencepost/ca.crt'])('%s must have signed the certificate', (name) => {
+test.for(['ca.crt', 'fencepost/ca.crt'])('%s must have signed the certificate', async (name) => {
   write(name, read('fencepost/node.crt'));
-  expect(() => setUp(folder, [], {})).toThrow(`${name} lacks the CA`);
+  await expect(setUp(folder, [], {})).rejects.toThrow(`${name} lacks the CA`);
 });

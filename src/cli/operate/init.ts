@@ -1,0 +1,52 @@
+import { setTimeout as sleep } from 'node:timers/promises';
+import { FencepostError } from '../../base/errors.ts';
+import { exitCodes } from '../exit-codes.ts';
+import { type CallOptions, sendCommand } from '../send-command.ts';
+
+/** The interval at which `cluster init` checks whether the cluster is ready. */
+const initPollMs = 200;
+
+/**
+ * `fencepost cluster init`: creates a cluster and waits until the queried node belongs to it. Only
+ * one cluster is created, even if the command runs again or on several nodes at once.
+ *
+ * @param tokensAbove the highest token that may have been used before all data was lost
+ * @returns the exit code
+ */
+export async function initCluster(
+  tokensAbove: string | undefined,
+  options: CallOptions,
+): Promise<number> {
+  if (tokensAbove?.toLowerCase() === 'now') {
+    const advice = 'start every node with it, and run "cluster init" without it';
+    throw new FencepostError('BAD_OPTION', `--tokens-above now is a setting of "serve": ${advice}`);
+  }
+  const request = [
+    'FENCEPOST',
+    'INIT',
+    ...(tokensAbove === undefined ? [] : ['TOKENS-ABOVE', tokensAbove]),
+  ];
+  const deadlineMs = performance.now() + options.timeoutMs;
+  let hasWaited = false;
+  for (;;) {
+    let reason = '';
+    const answer = await sendCommand(request, {
+      ...options,
+      writeError: (line) => {
+        reason = line;
+      },
+    });
+    if (answer.ok) {
+      options.output.write(hasWaited ? 'the cluster is ready\n' : 'the cluster already exists\n');
+      return exitCodes.done;
+    }
+    // A node that is starting may not reply yet, and a node that has just joined closes and reopens
+    // its port.
+    if (!answer.isTemporary || performance.now() >= deadlineMs) {
+      options.writeError(reason.replace(/^TRYAGAIN /, ''));
+      return answer.exitCode;
+    }
+    hasWaited ||= reason.startsWith('TRYAGAIN ');
+    await sleep(initPollMs);
+  }
+}
