@@ -15,7 +15,10 @@ import { certificatesIn, type FileContent, parseTlsFiles } from '../config/pem-f
 import { forFlag } from '../config/secret-files.ts';
 import type { ErrorReply } from '../resp/reply.ts';
 import type { Certificates, TlsAcceptorOptions } from '../transport/tls-acceptor.ts';
+import { tryWithItself } from '../transport/tls-trial.ts';
 import type { PeerTls } from '../transport/types.ts';
+
+export const certificateAdvice = 'see docs/operate/tls.md#if-a-certificate-is-refused';
 
 /** How often to check whether the certificate files have changed. */
 const checkMs = 2_000;
@@ -43,6 +46,7 @@ export class CertificateFiles implements Certificates {
   /** All servers that use the certificates. */
   readonly #servers: Server[] = [];
   #loaded: Loaded;
+  #reloadCount = 0;
   #timer: NodeJS.Timeout | undefined;
   #isStopped = false;
   /** Why changed files couldn't be loaded, and how often in a row. */
@@ -57,7 +61,7 @@ export class CertificateFiles implements Certificates {
     this.#paths = paths;
     this.#log = log;
     try {
-      this.#loaded = load(this.#readNow());
+      this.#loaded = loadCertificates(this.#readNow());
     } catch (failure) {
       throw new FencepostError('BAD_OPTION', `TLS certificates: ${messageOf(failure)}`, failure);
     }
@@ -66,6 +70,14 @@ export class CertificateFiles implements Certificates {
 
   get context(): SecureContext {
     return this.#loaded.context;
+  }
+
+  get options(): SecureContextOptions {
+    return this.#loaded.options;
+  }
+
+  get reloadCount(): number {
+    return this.#reloadCount;
   }
 
   /** When the certificate or one of its issuers expires, in ms since 1970. */
@@ -131,9 +143,10 @@ export class CertificateFiles implements Certificates {
   #use(files: readonly FileContent[]): void {
     const old = this.#loaded;
     const isSame = files.every(({ content }, at) => old.files[at]?.content.equals(content));
-    if (!isSame) this.#loaded = load(files);
+    if (!isSame) this.#loaded = loadCertificates(files);
     this.#problem.count = 0;
     if (isSame) return;
+    this.#reloadCount += 1;
     for (const server of this.#servers) server.setSecureContext(this.#loaded.options);
     this.#warnedAtMs = Number.NEGATIVE_INFINITY;
     this.#log.info({ expires: new Date(this.expiresAtMs) }, 'loaded the changed TLS certificates');
@@ -158,7 +171,7 @@ export class CertificateFiles implements Certificates {
 }
 
 /** @throws Error if the certificates are invalid or don't match the key */
-function load(files: readonly FileContent[]): Loaded {
+export function loadCertificates(files: readonly FileContent[]): Loaded {
   const { cert, key, ca } = parseTlsFiles({ cert: files[0], key: files[1], ca: files[2] });
   const chain = certificatesIn(cert);
   const authorities = certificatesIn(ca);
@@ -181,6 +194,16 @@ function load(files: readonly FileContent[]): Loaded {
  * @throws FencepostError `BAD_OPTION` if a file is missing or can't be used, or settings conflict
  */
 export function openCertificates(config: Config, log: Logger): CertificateFiles | undefined {
+  const paths = findCertificatePaths(config);
+  return paths && new CertificateFiles(paths, log);
+}
+
+/**
+ * Returns the paths of the certificate, its key and, optionally, the authorities.
+ *
+ * @throws FencepostError `BAD_OPTION` if a setting is missing, or settings conflict
+ */
+export function findCertificatePaths(config: Config): readonly string[] | undefined {
   const cert = config.text('tls-cert-file');
   const key = config.text('tls-key-file');
   const ca = config.text('tls-ca-cert-file');
@@ -201,7 +224,25 @@ export function openCertificates(config: Config, log: Logger): CertificateFiles 
   if (clientCertificatesOf(config) !== 'none') {
     require(ca, 'tls-ca-cert-file', 'set it, or --tls-auth-clients no to accept all clients');
   }
-  return new CertificateFiles(ca === '' ? [cert, key] : [cert, key, ca], log);
+  return ca === '' ? [cert, key] : [cert, key, ca];
+}
+
+/**
+ * Keeps a node without data from waiting for peers that it can never reach.
+ *
+ * @throws FencepostError `BAD_OPTION` if two nodes with these files couldn't connect
+ */
+export async function checkPeerCertificates(
+  config: Config,
+  certificates: Certificates | undefined,
+): Promise<void> {
+  const hasPeers = config.text('peers').includes(',');
+  if (certificates === undefined || config.text('tls-cluster') !== 'yes' || !hasPeers) return;
+  const failure = await tryWithItself(certificates, 'required');
+  // This machine's clock may be a little behind that of the signer.
+  if (failure === undefined || failure.code === 'CERT_NOT_YET_VALID') return;
+  const result = `nodes can't connect with ${findCertificatePaths(config)?.join(', ')}`;
+  throw new FencepostError('BAD_OPTION', `${result}: the ${failure.text}; ${certificateAdvice}`);
 }
 
 /** Returns whether and how clients that use TLS have to send a certificate. */

@@ -19,6 +19,7 @@ import {
 import type { LinkContext } from './links.ts';
 import { keyingMaterialOf, PeerConnection } from './peer-connection.ts';
 import { dialTls, watchTlsFailure } from './tls-dial.ts';
+import { TlsTrials } from './tls-trial.ts';
 
 export interface DiallerEvents {
   /** Called after a handshake. The other events concern this connection. */
@@ -36,6 +37,8 @@ interface Attempt {
   readonly dial: Dial;
   address?: string;
   connection?: PeerConnection;
+  /** Absent without TLS. The trials begin once the attempt is done. */
+  trials?: TlsTrials;
 }
 
 /**
@@ -96,6 +99,17 @@ export class Dialler {
     return errors.length === 0 ? undefined : printableError(errors.join('; '));
   }
 
+  /** Includes attempts in flight, whose handshake may have used the peer's old certificates. */
+  requestTlsTrial(): void {
+    for (const { trials } of this.#attempts) trials?.request();
+  }
+
+  /** Undefined unless the connection is established, and uses TLS. */
+  get trials(): TlsTrials | undefined {
+    const [oldest] = this.#attempts;
+    return oldest?.step === 'done' ? oldest.trials : undefined;
+  }
+
   /** A caller whose TLS handshake fails hasn't sent its id, so only its address identifies it. */
   noteIncomingFailure(address: string, reason: string): void {
     if (address !== this.#reachedAddress) return;
@@ -117,6 +131,7 @@ export class Dialler {
 
   /** Called several times per second to dial and to detect timeouts. */
   sweep(nowMs: number, mayTimeOut: boolean): void {
+    this.trials?.sweep(nowMs);
     for (const attempt of this.#attempts) this.#noteLookupEnd(attempt, nowMs);
     const [oldest] = this.#attempts;
     if (oldest?.step === 'done') return this.#deadline.maybeReset(nowMs);
@@ -137,6 +152,7 @@ export class Dialler {
   /** Stops dialling. The caller ends the connection that `onConnected` has reported. */
   close(): void {
     this.#closed = true;
+    this.trials?.close();
     this.#stopWatching?.();
     for (const attempt of this.#attempts) {
       if (attempt.step !== 'done') this.#abandon(attempt);
@@ -224,7 +240,7 @@ export class Dialler {
   }
 
   #greet(attempt: Attempt, plain: Socket, address: string): void {
-    const socket = this.#maybeUseTls(attempt, plain);
+    const socket = this.#maybeUseTls(attempt, plain, address);
     const wasRefused = watchRefusal(socket);
     const findTlsFailure = socket instanceof TLSSocket ? watchTlsFailure(socket) : undefined;
     this.#reachedAddress = address;
@@ -259,12 +275,19 @@ export class Dialler {
     connection.send(handshake.start());
   }
 
-  #maybeUseTls(attempt: Attempt, socket: Socket): Socket {
+  #maybeUseTls(attempt: Attempt, socket: Socket, address: string): Socket {
     const { tls } = this.#context;
     const skipsTls = tls === undefined || this.#skipsTls;
     this.#skipsTls = false;
     this.#begin(attempt, skipsTls ? 'greeting' : 'tls');
     if (skipsTls) return socket;
+    attempt.trials = new TlsTrials({
+      peer: { host: address, port: this.#port },
+      certificates: tls.certificates,
+      retryMs: this.#context.timings.redialMs,
+      monotonicMs: this.#context.monotonicMs,
+      onChange: (failure) => this.#logTrial(failure),
+    });
     return dialTls(socket, tls.certificates).once('secureConnect', () =>
       this.#begin(attempt, 'greeting'),
     );
@@ -333,6 +356,7 @@ export class Dialler {
 
   #ended(connection: PeerConnection, reason: string, isLost: boolean): void {
     const { monotonicMs, timings } = this.#context;
+    this.trials?.close();
     this.#attempts = [];
     this.#backOff(reason);
     this.#events.onEnd();
@@ -366,6 +390,12 @@ export class Dialler {
     this.#isJoining = false;
     const isLogged = this.#context.log(level, this.#label, 'link to a peer is down', reason);
     if (isLogged) this.#loggedState = 'down';
+  }
+
+  #logTrial(failure: string | undefined): void {
+    const [level, state] =
+      failure === undefined ? (['info', 'work again'] as const) : (['warn', 'fail'] as const);
+    this.#context.log(level, this.#label, `new TLS connections to a peer ${state}`, failure);
   }
 
   #logLookup(problem: string, detail: string): void {

@@ -1,6 +1,13 @@
 import type { Socket } from 'node:net';
 import { performance } from 'node:perf_hooks';
-import { createServer, type SecureContext, type Server, type TLSSocket } from 'node:tls';
+import {
+  createServer,
+  type SecureContext,
+  type SecureContextOptions,
+  type Server,
+  type TLSSocket,
+  type TlsOptions,
+} from 'node:tls';
 import { limits } from '../base/limits.ts';
 import { setReadDeadline } from '../dial/read-deadline.ts';
 
@@ -8,6 +15,10 @@ import { setReadDeadline } from '../dial/read-deadline.ts';
 export interface Certificates {
   /** The current certificates, for outgoing connections. */
   readonly context: SecureContext;
+  /** The options from which `context` was created. */
+  readonly options: SecureContextOptions;
+  /** How often the certificates have changed since the process started. */
+  readonly reloadCount: number;
   /** Gives a server the current certificates, and new ones whenever the files have changed. */
   keepCurrent(server: Server): void;
 }
@@ -55,10 +66,7 @@ export class TlsAcceptor {
   constructor(options: TlsAcceptorOptions) {
     const { certificates, clientCertificates } = options;
     this.#options = options;
-    this.#server = createServer({
-      requestCert: clientCertificates !== 'none',
-      rejectUnauthorized: clientCertificates === 'required',
-    });
+    this.#server = createServer(serverOptionsOf(clientCertificates));
     certificates.keepCurrent(this.#server);
     this.#server.on('secureConnection', (socket) => this.#finish(socket));
     this.#server.on('tlsClientError', (failure, socket) => {
@@ -163,6 +171,10 @@ export class TlsAcceptor {
     // A later connection may have the same addresses and ports.
     if (this.#handshakes.get(handshake.key) === handshake) this.#handshakes.delete(handshake.key);
   }
+}
+
+export function serverOptionsOf(mode: TlsAcceptorOptions['clientCertificates']): TlsOptions {
+  return { requestCert: mode !== 'none', rejectUnauthorized: mode === 'required' };
 }
 
 /** The content type of the first TLS record (RFC 8446, 5.1). */

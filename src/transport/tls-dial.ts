@@ -13,7 +13,7 @@ export function watchTlsFailure(socket: TLSSocket): () => string | undefined {
   let reason: string | undefined;
   // In TLS 1.3, the dialler finishes first. Node.js then rejects its certificate without an alert.
   socket.once('secureConnect', () => {
-    reason = "the peer closed the connection and probably rejects this node's certificate";
+    reason = "the peer closed the connection and probably rejects the caller's certificate";
   });
   socket.once('data', () => {
     reason = undefined;

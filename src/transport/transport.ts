@@ -10,7 +10,13 @@ import type { Packet } from './packet.ts';
 import type { PeerCounts } from './peer-connection.ts';
 import { adoptSocket } from './socket-adoption.ts';
 import { TlsAcceptor } from './tls-acceptor.ts';
-import type { PeerTls, TransportEvents, TransportOptions, TransportPort } from './types.ts';
+import type {
+  PeerTls,
+  TlsReport,
+  TransportEvents,
+  TransportOptions,
+  TransportPort,
+} from './types.ts';
 
 /**
  * Manages the links between this node and its peers. Each node dials every peer. It sends packets
@@ -103,6 +109,23 @@ export class Transport implements TransportPort {
   /** Returns why a link to or from the peer is down. */
   findLastError(nodeId: number): string | undefined {
     return this.#dialled.get(nodeId)?.dialler.lastError;
+  }
+
+  /** Undefined without TLS. */
+  get tlsReport(): TlsReport | undefined {
+    const { tls } = this.#options;
+    if (tls === undefined) return undefined;
+    const failures = new Map<number, string>();
+    for (const [nodeId, { dialler }] of this.#dialled) {
+      const failure = dialler.trials?.failure;
+      if (failure !== undefined) failures.set(nodeId, failure);
+    }
+    return { reloadCount: tls.certificates.reloadCount, failures };
+  }
+
+  /** Tries a TLS handshake with a peer soon, because its certificates have changed. */
+  requestTlsTrial(nodeId: number): void {
+    this.#dialled.get(nodeId)?.dialler.requestTlsTrial();
   }
 
   /** Sends the queued packets and closes all links. No events are reported after this call. */

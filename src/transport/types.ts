@@ -41,6 +41,14 @@ export interface PeerTls {
   readonly allowsPlain: boolean;
 }
 
+/** The results of a node's `TlsTrials`. */
+export interface TlsReport {
+  /** See `Certificates`. When it changes, the peers try the other direction. */
+  readonly reloadCount: number;
+  /** By peer, why a new connection to it fails although the link is up. */
+  readonly failures: ReadonlyMap<number, string>;
+}
+
 export interface TransportOptions extends TransportEvents {
   /** Returns this node's hello, which can change between handshakes. */
   hello(): PeerHello;

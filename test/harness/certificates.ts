@@ -33,11 +33,19 @@ export class TestAuthority {
 
   /** Issues a certificate for a server on loopback, and for a client with this name. */
   issue(name: string, days = 30, hosts = 'DNS:localhost,IP:127.0.0.1'): CertificatePaths {
+    return this.#sign(name, days, `subjectAltName=${hosts}`);
+  }
+
+  /** Issues a certificate that only one side of a connection may use. */
+  issueFor(usage: 'serverAuth' | 'clientAuth'): CertificatePaths {
+    return this.#sign(usage, 30, `extendedKeyUsage=${usage}`);
+  }
+
+  #sign(name: string, days: number, extension: string): CertificatePaths {
     const [cert, key, request] = ['crt', 'key', 'csr'].map((end) =>
       join(this.folder, `${name}.${end}`),
     ) as [string, string, string];
-    const addresses = `subjectAltName=${hosts}`;
-    const subject = ['-subj', `/CN=${name}`, '-addext', addresses];
+    const subject = ['-subj', `/CN=${name}`, '-addext', extension];
     openssl('req', ...newKey, ...subject, '-keyout', key, '-out', request);
     const issuer = ['-CA', this.cert, '-CAkey', this.#key, '-CAcreateserial'];
     const content = ['-copy_extensions', 'copy', '-days', String(days)];
