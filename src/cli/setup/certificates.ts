@@ -15,8 +15,8 @@ import { runTool } from './tool.ts';
 
 /* The cluster's CA, and the one certificate that all nodes share. OpenSSL signs both. */
 
-const certificateFile = 'fencepost/node.crt';
-const keyFile = 'fencepost/node.key';
+export const certificateFile = 'fencepost/node.crt';
+export const keyFile = 'fencepost/node.key';
 
 export function createAuthority(draft: Draft): void {
   draft.create('ca.crt', () => {
@@ -77,7 +77,7 @@ function issue(draft: Draft, names: readonly string[]): void {
   draft.write(certificateFile, sign(draft, request));
 }
 
-/** Nodes load a certificate without a restart, so no installer would notice this mistake. */
+/** Names a skipped step in the replacement of the CA, which a failed handshake wouldn't. */
 function checkSigner(draft: Draft, caFile: string): void {
   const { cert, ca } = readPem(draft, { cert: certificateFile, ca: caFile });
   const keys = certificatesIn(ca).map(({ publicKey }) => publicKey);

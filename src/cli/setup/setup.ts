@@ -7,6 +7,7 @@ import { installCommands, writeInstallers } from './installers.ts';
 import { chooseMembers, type Member, membersOf, parseHost, peersOf } from './members.ts';
 import { configFile, readNodeSettings, writeClientSettings, writePeers } from './settings.ts';
 import type { SetupFlags } from './setup-command.ts';
+import { tryCertificates } from './try-certificates.ts';
 import {
   byHandAdvice,
   checkPrefix,
@@ -64,6 +65,7 @@ async function update(
   if (peersOf(members) !== peersOf(known)) writePeers(draft, members);
 
   const { config, files: names } = readNodeSettings(draft);
+  await tryCertificates(draft, config, members);
   const files = new Map([...names].map((name) => [name, draft.read(name)]));
   if (files.has(usersFile)) files.set(usersFile, hashedFileOf(readUsers(draft, config)));
   if (!isNew && !draft.has('prometheus-job.yml')) {
