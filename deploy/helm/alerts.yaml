@@ -135,6 +135,15 @@ groups:
           summary: the TLS certificate of {{ $labels.instance }} has expired
           description: A node's TLS certificate has expired, so new connections to that node fail.
           runbook: Replace the certificate as described in docs/operate/tls.md. You don't need to restart the node.
+      - alert: FencepostPeerHandshakeFails
+        expr: max by (job) (fencepost_tls_peer_handshakes_failing{job="fencepost"}) > 0
+        for: 2m
+        labels:
+          severity: ticket
+        annotations:
+          summary: new TLS connections between the nodes fail
+          description: Some nodes reject each other's certificates. Locks still work over the open connections, but a node that restarts or loses a connection can't rejoin.
+          runbook: Don't restart any node. Run `fencepost cluster status` to see the error, and install working files. See docs/operate/tls.md#if-a-certificate-is-refused.
       - alert: FencepostLongWait
         expr: fencepost_lock_longest_wait_seconds{job="fencepost"} > 600
         for: 1m

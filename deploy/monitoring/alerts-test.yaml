@@ -33,7 +33,9 @@ tests:
       - { series: 'fencepost_tls_certificate_expiry_timestamp_seconds{instance="a"}', values: 0x240 }
       - { series: 'fencepost_tls_certificate_warning_timestamp_seconds{instance="b"}', values: 8000x240 }
       - { series: 'fencepost_tls_certificate_expiry_timestamp_seconds{instance="b"}', values: 9000x240 }
+      - { series: fencepost_tls_peer_handshakes_failing, values: 0x235 2x4 }
     alert_rule_test:
+      - { eval_time: 1h, alertname: FencepostPeerHandshakeFails }
       - { eval_time: 1h, alertname: FencepostCertificateExpiresSoon }
       - { eval_time: 1h, alertname: FencepostCertificateExpired }
       - { eval_time: 1h, alertname: FencepostDown }
@@ -151,6 +153,7 @@ tests:
       - { series: fencepost_memory_max_bytes, values: 100x240 }
       - { series: fencepost_tls_certificate_warning_timestamp_seconds, values: 1000x240 }
       - { series: fencepost_tls_certificate_expiry_timestamp_seconds, values: 3000x200 }
+      - { series: fencepost_tls_peer_handshakes_failing, values: 2x240 }
       - { series: fencepost_lock_longest_wait_seconds, values: 0+15x240 }
       - { series: 'fencepost_lock_releases_total{reason="released"}', values: 0+1x240 }
       - { series: 'fencepost_lock_releases_total{reason="expired"}', values: 0+1x240 }
@@ -185,6 +188,7 @@ tests:
           - { labels: '{alertname="FencepostMemoryNearlyFull"}', value: 1 }
           - { labels: '{alertname="FencepostCertificateExpiresSoon"}', value: 1 }
           - { labels: '{alertname="FencepostCertificateExpired"}', value: 1 }
+          - { labels: '{alertname="FencepostPeerHandshakeFails"}', value: 1 }
           - { labels: '{alertname="FencepostLongWait"}', value: 1 }
           - { labels: '{alertname="FencepostLocksExpire"}', value: 1 }
           - { labels: '{alertname="FencepostTwoHolders"}', value: 1 }

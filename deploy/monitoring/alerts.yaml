@@ -225,6 +225,21 @@ groups:
             Replace the certificate as described in docs/operate/tls.md. You don't need to restart
             the node.
 
+      - alert: FencepostPeerHandshakeFails
+        # `for` leaves time for new files to reach all nodes.
+        expr: max by (job) (fencepost_tls_peer_handshakes_failing) > 0
+        for: 2m
+        labels:
+          severity: ticket
+        annotations:
+          summary: 'new TLS connections between the nodes fail'
+          description: >-
+            Some nodes reject each other's certificates. Locks still work over the open connections,
+            but a node that restarts or loses a connection can't rejoin.
+          runbook: >-
+            Don't restart any node. Run `fencepost cluster status` to see the error, and install
+            working files. See docs/operate/tls.md#if-a-certificate-is-refused.
+
       - alert: FencepostLongWait
         expr: fencepost_lock_longest_wait_seconds > 600
         for: 1m

@@ -14,6 +14,8 @@ export interface ClusterStatus {
   readonly tokenWarning?: string;
   /** Names the nodes whose clocks differ from the others'. */
   readonly clockWarning?: string;
+  /** Names the nodes whose users file differs from the cluster's users, or is unreadable. */
+  readonly usersWarning?: string | undefined;
 }
 
 /** The fields of a node or partition by name, including its `id`. */
@@ -33,6 +35,7 @@ export function clusterStatusOf(reply: unknown): ClusterStatus {
     })),
     ...(status.has('token-warning') && { tokenWarning: String(status.get('token-warning')) }),
     ...(status.has('clock-warning') && { clockWarning: String(status.get('clock-warning')) }),
+    ...(status.has('users-warning') && { usersWarning: String(status.get('users-warning')) }),
   };
 }
 

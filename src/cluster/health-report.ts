@@ -1,8 +1,11 @@
 import type { ByteReader, ByteWriter } from '../base/byte-codec.ts';
 import { FencepostError } from '../base/errors.ts';
+import { printableError } from '../base/last-error.ts';
 import { timing } from '../base/timing.ts';
+import type { UsersFileState } from '../commands/server/cluster-view.ts';
 import { type Interest, interests } from '../partition/interest.ts';
 import { type ReplicaId, replicaIdOf } from '../raft/types.ts';
+import type { TlsReport } from '../transport/types.ts';
 
 /** How long the recent writes of a node's log have taken. Quick writes count as 0. */
 export interface DiskTimes {
@@ -19,6 +22,8 @@ const diskStates = ['ok', 'slow', 'stalled'] as const;
 /** `slow`: much slower than the other voters' disks. `stalled`: it completes no writes. */
 export type DiskState = (typeof diskStates)[number];
 
+const usersFileStates = [undefined, 'differs', 'unreadable'] as const;
+
 /** The facts that only one node knows. It sends them to all peers whenever they change. */
 export interface HealthReport {
   readonly disk: DiskState;
@@ -33,6 +38,9 @@ export interface HealthReport {
   readonly hasTokenWarning?: true;
   /** The release of Fencepost that the node runs. 0.4.0 neither sends nor reads it. */
   readonly version?: string;
+  /** Releases up to 0.6.0 neither send nor read this field and the next. */
+  readonly usersFile?: UsersFileState | undefined;
+  readonly tls?: TlsReport | undefined;
 }
 
 export function isStalled({ waitedMs }: DiskTimes): boolean {
@@ -49,8 +57,11 @@ export function writeHealthReport(writer: ByteWriter, report: HealthReport): voi
     writeIds(writer, ids);
   }
   writer.u8(interests.indexOf(report.interest));
-  if (report.hasTokenWarning || report.version) writer.u8(report.hasTokenWarning ? 1 : 0);
-  if (report.version) writer.string(report.version);
+  writer.u8(report.hasTokenWarning ? 1 : 0);
+  writer.string(report.version ?? '');
+  writer.u8(usersFileStates.indexOf(report.usersFile));
+  writer.u8(report.tls === undefined ? 0 : 1);
+  if (report.tls !== undefined) writeTlsReport(writer, report.tls);
 }
 
 /** @throws FencepostError `DATA_DAMAGED` or `DATA_FORMAT` */
@@ -67,6 +78,8 @@ export function readHealthReport(reader: ByteReader): HealthReport {
   if (interest === undefined) throw new FencepostError('DATA_FORMAT', 'unknown interest of a node');
   const hasTokenWarning = !reader.done && reader.u8() > 0;
   const version = reader.done ? '' : reader.string();
+  const usersFile = reader.done ? undefined : usersFileStates[reader.u8()];
+  const hasTls = !reader.done && reader.u8() > 0;
   return {
     disk,
     diskPeakMs,
@@ -76,7 +89,21 @@ export function readHealthReport(reader: ByteReader): HealthReport {
     ...(hasTokenWarning && { hasTokenWarning }),
     // Other characters could break the lines of FENCEPOST STATUS.
     ...(/^[\w.+-]{1,64}$/.test(version) && { version }),
+    ...(usersFile !== undefined && { usersFile }),
+    ...(hasTls && { tls: readTlsReport(reader) }),
   };
+}
+
+function writeTlsReport(writer: ByteWriter, { reloadCount, failures }: TlsReport): void {
+  writer.varint(reloadCount);
+  writeIds(writer, [...failures.keys()]);
+  for (const failure of failures.values()) writer.string(failure);
+}
+
+function readTlsReport(reader: ByteReader): TlsReport {
+  const reloadCount = reader.varint();
+  const failures = new Map(readIds(reader).map((id) => [id, printableError(reader.string())]));
+  return { reloadCount, failures };
 }
 
 function writeIds(writer: ByteWriter, ids: readonly number[]): void {

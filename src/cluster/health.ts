@@ -1,12 +1,13 @@
 import type { Log } from '../base/log.ts';
 import { timing } from '../base/timing.ts';
 import { sharedStateVersion } from '../base/versions.ts';
+import type { UsersFileState } from '../commands/server/cluster-view.ts';
 import { isReachable, type NodeState } from '../commands/server/node-state.ts';
 import { type Interest, interests } from '../partition/interest.ts';
 import type { Partition } from '../partition/partition.ts';
 import { NO_REPLICA, nodeOf, type ReplicaId, replicaOf } from '../raft/types.ts';
 import type { PeerHello } from '../transport/handshake.ts';
-import type { LinkDirection } from '../transport/types.ts';
+import type { LinkDirection, TlsReport } from '../transport/types.ts';
 import { encodeControl } from './control-message.ts';
 import { type DiskState, type DiskTimes, type HealthReport, isStalled } from './health-report.ts';
 import { LagWatch } from './laggards.ts';
@@ -24,6 +25,10 @@ export interface HealthOptions {
   readonly tokenWarning?: (() => string | undefined) | undefined;
   /** The release of Fencepost that this node runs. */
   readonly version?: string | undefined;
+  readonly usersFileState?: (() => UsersFileState | undefined) | undefined;
+  readonly tlsReport?: () => TlsReport | undefined;
+  /** Called when a peer reports that it has loaded other certificates. */
+  readonly onPeerReload?: (nodeId: number) => void;
   readonly log: Log;
   /** Returns false if the message was dropped. */
   readonly sendControl: (nodeId: number, body: Buffer) => boolean;
@@ -97,6 +102,14 @@ export class Health {
 
   hasTokenWarning(nodeId: number): boolean {
     return this.#findReport(nodeId)?.hasTokenWarning === true;
+  }
+
+  findUsersFileState(nodeId: number): UsersFileState | undefined {
+    return this.#findReport(nodeId)?.usersFile;
+  }
+
+  findTlsFailures(nodeId: number): TlsReport['failures'] | undefined {
+    return this.#findReport(nodeId)?.tls?.failures;
   }
 
   /**
@@ -194,7 +207,10 @@ export class Health {
   }
 
   receive(nodeId: number, report: HealthReport): void {
-    this.#getPeer(nodeId).report = report;
+    const peer = this.#getPeer(nodeId);
+    const hasReloaded = (report.tls?.reloadCount ?? 0) !== (peer.report?.tls?.reloadCount ?? 0);
+    peer.report = report;
+    if (hasReloaded) this.#options.onPeerReload?.(nodeId);
     for (const { peerInterests } of this.#options.partitions)
       peerInterests.set(nodeId, report.interest);
   }
@@ -219,6 +235,8 @@ export class Health {
       reached,
       laggards,
       interest: this.#interest(),
+      usersFile: this.#options.usersFileState?.(),
+      tls: this.#options.tlsReport?.(),
       ...(this.#options.tokenWarning?.() !== undefined && { hasTokenWarning: true }),
       ...(this.#options.version !== undefined && { version: this.#options.version }),
     };

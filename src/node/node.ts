@@ -7,7 +7,7 @@ import type { LeftOutNotice } from '../cluster/left-out.ts';
 import type { SharedSettings } from '../cluster/member-settings.ts';
 import type { CommandTable } from '../commands/command.ts';
 import type { ServerPort } from '../commands/context.ts';
-import type { ClusterView } from '../commands/server/cluster-view.ts';
+import type { ClusterView, UsersFileState } from '../commands/server/cluster-view.ts';
 import type { KeyspaceOptions } from '../keyspace/keyspace.ts';
 import type { Partition, PartitionListener } from '../partition/partition.ts';
 import { Backups } from '../recovery/backup.ts';
@@ -57,6 +57,7 @@ export interface NodeOptions extends OpenOptions, ProcessLoop {
   readonly settings?: SharedSettings;
   /** The release of Fencepost, which the node reports to its peers. */
   readonly version?: string;
+  readonly usersFileState?: () => UsersFileState | undefined;
   readonly onLeftOut?: (notice: LeftOutNotice) => void;
   /** Called when the node can't continue, after all pending requests have been answered. */
   readonly onFailure: (error: FencepostError) => void;
@@ -257,6 +258,7 @@ export class RunningNode {
         readWallMs: () => Math.max(0, Date.now()),
         diskTimes: () => this.#engine.diskTimes,
         tokenWarning: () => this.tokenWarning,
+        usersFileState: options.usersFileState,
         version: options.version,
         horizon: loop.turn.horizon,
         beginTurn: () => loop.begin(),

@@ -3,6 +3,7 @@ import type { Cluster } from '../cluster/cluster.ts';
 import { publicClusterId } from '../cluster/cluster-identity.ts';
 import { type DiskTimes, isStalled } from '../cluster/health-report.ts';
 import { isInAnyConfiguration } from '../cluster/membership.ts';
+import type { UsersFileState } from '../commands/server/cluster-view.ts';
 import {
   type ClusterGroup,
   type ClusterNode,
@@ -220,6 +221,8 @@ function nodesOf(
         state: cluster.health.stateOf(nodeId),
         unreached: cluster.health.unreachedBy(nodeId),
         lastError: cluster.findLastError(nodeId),
+        tlsFailures: cluster.health.findTlsFailures(nodeId),
+        usersFile: cluster.health.findUsersFileState(nodeId),
         settings: cluster.settings.of(nodeId),
         clockOffsetMs: cluster.clocks.findOffsetMs(nodeId),
         hasTokenWarning: cluster.health.hasTokenWarning(nodeId),
@@ -281,7 +284,11 @@ const singleNodeId = 1;
  * Describes a single node as a cluster of one that leads every partition. Clients see it as a
  * standalone server.
  */
-export function singleNodeView(status: () => NodeStatus, version?: string): ClusterView {
+export function singleNodeView(
+  status: () => NodeStatus,
+  version?: string,
+  usersFileState?: () => UsersFileState | undefined,
+): ClusterView {
   const self: ClusterNode = {
     nodeId: singleNodeId,
     peerAddress: '',
@@ -299,7 +306,10 @@ export function singleNodeView(status: () => NodeStatus, version?: string): Clus
     self: singleNodeId,
     protocolVersion: protocolVersions.current,
     voterCount: 1,
-    nodes: () => [isStalled(status().diskTimes) ? { ...self, state: 'stalled-disk' } : self],
+    nodes: () => {
+      const state = isStalled(status().diskTimes) ? 'stalled-disk' : 'up';
+      return [{ ...self, state, usersFile: usersFileState?.() }];
+    },
     groups: () => {
       const { partitions } = status();
       return partitions.map((partition) => singleNodeGroup(partition, partitions.length - 1));

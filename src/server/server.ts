@@ -31,7 +31,7 @@ import { Monitors } from './monitors.ts';
 import type { OpenFiles } from './open-files.ts';
 import type { CertificateFiles } from './tls.ts';
 import { Tracking } from './tracking.ts';
-import { createUsers } from './users.ts';
+import { createUsers, UsersFileWatch } from './users.ts';
 
 interface ServerOptions {
   readonly config: Config;
@@ -62,6 +62,7 @@ export class Server implements ServerPort {
   readonly redisVersion: ByteString;
   readonly clusterEnabled: string;
   readonly users: Users;
+  readonly usersFile: UsersFileWatch;
   readonly discovery: Discovery;
   isEphemeral = false;
   uniqueOwners: ServerPort['uniqueOwners'];
@@ -79,7 +80,7 @@ export class Server implements ServerPort {
     const { sessions } = this;
     const status = (): NodeStatus => node.running?.status() ?? emptyStatus;
     this.#node = node;
-    this.#singleNode = singleNodeView(status, fencepostVersion);
+    this.#singleNode = singleNodeView(status, fencepostVersion, () => this.usersFile.state);
     const onDropped = (subscribers: Iterable<SessionPort>): void => {
       this.missedMessages.add(subscribers);
       this.observer.messageDropped();
@@ -102,6 +103,7 @@ export class Server implements ServerPort {
       this.guardedLocks = findSettingMatcher('guard-locks', options);
     });
     this.users = createUsers(config);
+    this.usersFile = new UsersFileWatch(this.users, log);
     const monotonicMs = (): number => performance.now();
     this.discovery = new Discovery({ config, log, view: () => this.cluster, monotonicMs });
     this.config = {

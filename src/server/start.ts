@@ -88,6 +88,7 @@ async function start(options: Opened): Promise<RunningServer> {
     ...nodeSettingsOf(config),
     settings: sharedSettingsOf(config, log),
     version: fencepostVersion,
+    usersFileState: () => server.usersFile.state,
     onLeftOut: ({ ageMs, channels }) =>
       closeListeners(server, log, { connectedByMs: clock.wallMs - ageMs, channels }),
     clock,

@@ -5,6 +5,7 @@ import {
   type ClusterNode,
   type ClusterView,
   nameNodes,
+  tlsProblemsOf,
 } from '../commands/server/cluster-view.ts';
 import type { Backend } from '../http/types.ts';
 
@@ -23,7 +24,7 @@ export function stopChecksOf(cluster: () => ClusterView, log: Logger): Backend['
   };
 }
 
-/** Returns why a partition that has a working majority would lose it if this node stopped. */
+/** Returns why a partition would lose its working majority, or this node, by a restart. */
 export function findReasonToStay(
   view: Pick<ClusterView, 'self' | 'nodes' | 'groups'>,
 ): string | undefined {
@@ -43,7 +44,16 @@ export function findReasonToStay(
         : `${nameNodes([...new Set([...unreachable, ...learners])])} can't vote`;
     return `the majority needs node ${self}, because ${cause}`;
   }
-  return undefined;
+  if (view.groups().every((group) => canRejoin(self, group, nodes))) return undefined;
+  return `node ${self} couldn't rejoin, because ${tlsProblemsOf(nodes).join('; ')}`;
+}
+
+/** Returns whether the certificates would let a restarted node connect to a majority. */
+function canRejoin(self: number, { voters }: ClusterGroup, nodes: readonly ClusterNode[]): boolean {
+  const fails = (from: number, to: number): boolean =>
+    nodes.some(({ nodeId, tlsFailures }) => nodeId === from && tlsFailures?.has(to));
+  const lostCount = voters.filter((id) => fails(self, id) || fails(id, self)).length;
+  return lostCount === 0 || 2 * lostCount < voters.length;
 }
 
 /** Returns whether one of these nodes reaches enough of them to lead the group. */

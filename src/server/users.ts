@@ -1,5 +1,6 @@
 import { createHash } from 'node:crypto';
-import { readFileSync } from 'node:fs';
+import { readFileSync, statSync } from 'node:fs';
+import { readFile } from 'node:fs/promises';
 import type { Logger } from 'pino';
 import { type ByteString, byteStringOfText, bytesOf } from '../base/byte-string.ts';
 import { BadOptionsError, FencepostError, messageOf } from '../base/errors.ts';
@@ -7,10 +8,11 @@ import { limits } from '../base/limits.ts';
 import { decodeText, encodeText } from '../base/lossless-text.ts';
 import { decodeSavedText, placeOf } from '../base/saved-text.ts';
 import { createCommandTable } from '../commands/command.ts';
+import type { UsersFileState } from '../commands/server/cluster-view.ts';
 import { allCommands } from '../commands/table.ts';
 import { loadRequest } from '../commands/users/acl.ts';
 import { FIRST_USER } from '../commands/users/user.ts';
-import { type AclFile, parseAclLines, Users } from '../commands/users/users.ts';
+import { type AclFile, parseAclLines, type UserMap, Users } from '../commands/users/users.ts';
 import type { Config } from '../config/config.ts';
 import type { ConnectionServices } from '../connection/connection.ts';
 import type { RunningNode } from '../node/node.ts';
@@ -38,15 +40,15 @@ function aclFileOf(path: string): AclFile | undefined {
   if (path === '') return undefined;
   return {
     path,
-    read: () => readAclFile(path),
+    read: () => decodeAclFile(readFileSync(path), path),
     // The file contains password hashes, so only its owner may read it.
     write: (text) => replaceFile(path, bytesOf(text), { mode: 0o600 }),
   };
 }
 
 /** Returns the file as `parseAclFile` expects it. Comments become empty lines. */
-function readAclFile(path: string): ByteString {
-  const lines = decodeSavedText(readFileSync(path), path).lines.map((line, at) => {
+function decodeAclFile(content: Buffer, path: string): ByteString {
+  const lines = decodeSavedText(content, path).lines.map((line, at) => {
     if (/^\s*#/.test(line)) return '';
     // The rule after a tab would become part of the password.
     if (/ [><][^ ]*\t+[^ \t]/.test(line)) {
@@ -69,16 +71,124 @@ function readFirstUsers(users: Users, file: AclFile): void {
     const reason = messageOf(cause);
     throw new FencepostError('BAD_OPTION', `--aclfile: ${reason}`, cause);
   }
+  users.setFirst(parseUsers(users, file, text));
+}
+
+/** @throws BadOptionsError if a line is invalid */
+function parseUsers(users: Users, file: AclFile, text: ByteString): UserMap {
   const commands = createCommandTable(allCommands);
   const context = { commands, sha256Hex: users.sha256Hex, meter: { step: () => undefined } };
-  const { users: first, problems } = parseAclLines(text, file.path, context);
+  const { users: parsed, problems } = parseAclLines(text, file.path, context);
   if (problems.length > 0) throw new BadOptionsError(problems.map((each) => `--aclfile: ${each}`));
-  users.setFirst(first);
+  return parsed;
+}
+
+/** How often to read the ACL file. */
+const watchMs = 500;
+
+/**
+ * Follows the ACL file on disk. Until partition 0 has users, the file's users apply. After that,
+ * only ACL LOAD applies the file, and the node reports a difference.
+ */
+export class UsersFileWatch {
+  readonly #users: Users;
+  readonly #log: Logger;
+  readonly #file: AclFile | undefined;
+  #content: Buffer | undefined;
+  /** Undefined while the file is unreadable or invalid. */
+  #parsed: UserMap | undefined;
+  #comparison: { readonly revision: number; readonly differs: boolean } | undefined;
+
+  constructor(users: Users, log: Logger) {
+    const { file } = users;
+    this.#users = users;
+    this.#log = log;
+    // A pipe can be read only once.
+    this.#file =
+      file && statSync(file.path, { throwIfNoEntry: false })?.isFIFO() ? undefined : file;
+    this.#parsed = users.first;
+  }
+
+  get state(): UsersFileState | undefined {
+    if (this.#parsed === undefined) return 'unreadable';
+    const { revision, isCurrent } = this.#users;
+    if (this.#file === undefined || !isCurrent) return undefined;
+    if (this.#comparison?.revision !== revision) {
+      const differs = this.#users.namesDifferingFrom(this.#parsed).length > 0;
+      this.#comparison = { revision, differs };
+    }
+    return this.#comparison.differs ? 'differs' : undefined;
+  }
+
+  /** Reads the file repeatedly, until the returned function is called. */
+  start(): () => void {
+    const file = this.#file;
+    if (file === undefined) return () => undefined;
+    let isReading = false;
+    const timer = setInterval(async () => {
+      // If the file's disk hangs, the other threads can still sync the log.
+      if (isReading) return;
+      isReading = true;
+      try {
+        this.#take(file, await readFile(file.path));
+      } catch (failure) {
+        this.#fail(failure);
+      }
+      isReading = false;
+    }, watchMs).unref();
+    return () => clearInterval(timer);
+  }
+
+  /** Returns whether the file is usable. */
+  readNow(): boolean {
+    try {
+      if (this.#file !== undefined) this.#take(this.#file, readFileSync(this.#file.path));
+    } catch (failure) {
+      this.#fail(failure);
+    }
+    return this.#parsed !== undefined;
+  }
+
+  #take(file: AclFile, content: Buffer): void {
+    if (this.#content?.equals(content)) return;
+    this.#content = content;
+    try {
+      this.#use(parseUsers(this.#users, file, decodeAclFile(content, file.path)));
+    } catch (failure) {
+      this.#fail(failure, content);
+    }
+  }
+
+  #use(parsed: UserMap): void {
+    const users = this.#users;
+    if (!users.areStored) {
+      // A file is empty for a moment while it is overwritten, and would then admit everyone.
+      if (parsed.size === 0 && hasUsers(users.first)) throw new Error('the file has become empty');
+      users.setFirst(parsed);
+      users.onChange();
+    }
+    this.#parsed = parsed;
+    this.#comparison = undefined;
+  }
+
+  /** @param content the invalid content, which needn't be parsed again */
+  #fail(failure: unknown, content?: Buffer): void {
+    if (this.#parsed !== undefined) {
+      this.#log.warn({ reason: messageOf(failure) }, 'the ACL file is unreadable or invalid');
+    }
+    this.#content = content;
+    this.#parsed = undefined;
+  }
+}
+
+function hasUsers(users: UserMap): boolean {
+  return [...users.values()].some((user) => user !== FIRST_USER);
 }
 
 interface UsersAtStart {
   /** Whether the ACL file replaces the users that partition 0 has. */
   readonly loadsFile: boolean;
+  readonly watch: UsersFileWatch;
   readonly log: Logger;
 }
 
@@ -93,6 +203,7 @@ export async function followUsers(
 ): Promise<void> {
   const { server, registry, turn } = services;
   const { users } = server;
+  options.watch.readNow();
   await waitForUsers(node, services, () => {
     if (!options.loadsFile) warnOfDifferences(users, options.log);
   });
@@ -142,11 +253,13 @@ async function waitForUsers(
 }
 
 /** Redis reads the file at every start, so operators expect a restart to apply their changes. */
-function warnOfDifferences({ file, first, differingNames }: Users, log: Logger): void {
+function warnOfDifferences(users: Users, log: Logger): void {
+  const { file, first } = users;
   if (file === undefined) return;
-  if ([...first.values()].every((user) => user === FIRST_USER)) {
+  if (!hasUsers(first)) {
     log.warn({ file: file.path }, 'the ACL file contains no users');
   }
+  const differingNames = users.namesDifferingFrom(first);
   if (differingNames.length === 0) return;
   log.warn(
     { file: file.path, users: differingNames.map((name) => decodeText(name)) },
@@ -165,10 +278,15 @@ function storeFirstUsers(
   options: UsersAtStart,
   hasWarned = false,
 ): void {
-  const { loadsFile, log } = options;
-  const { file, areStored, first } = users;
+  const { loadsFile, log, watch } = options;
+  const { file, areStored } = users;
   if (file === undefined || (areStored && !loadsFile)) return;
-  const request = loadRequest(file.path, first, loadsFile ? undefined : 'NX');
+  const retry = (isWarned: boolean): void => {
+    setTimeout(() => storeFirstUsers(users, node, options, isWarned), retryMs).unref();
+  };
+  // The file's earlier content may have a password that the operator has replaced since.
+  if (!areStored && !watch.readNow()) return retry(hasWarned);
+  const request = loadRequest(file.path, users.first, loadsFile ? undefined : 'NX');
   node.router.askMeta(request, (reply) => {
     const isStored = reply.kind !== 'error';
     if (loadsFile) {
@@ -179,11 +297,7 @@ function storeFirstUsers(
     if (isRefused && !loadsFile && !hasWarned) {
       log.warn({ reason: reply.text }, 'cannot store the users of the ACL file yet');
     }
-    if (!isStored)
-      setTimeout(
-        () => storeFirstUsers(users, node, options, hasWarned || isRefused),
-        retryMs,
-      ).unref();
+    if (!isStored) retry(hasWarned || isRefused);
   });
 }
 

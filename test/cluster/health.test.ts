@@ -24,6 +24,9 @@ class Member {
   /** The last entry on its disk. */
   index = 0;
   sentCount = 0;
+  tls = { reloadCount: 0, failures: new Map<number, string>() };
+  usersFile: 'differs' | undefined;
+  readonly reloadedIds: number[] = [];
 
   constructor(nodeId: number, trio: Trio) {
     const progress = () =>
@@ -59,6 +62,9 @@ class Member {
       partitions: [this.partition],
       monotonicMs: () => trio.nowMs,
       lastHeardMs: (id) => this.heardMs.get(id),
+      tlsReport: () => this.tls,
+      usersFileState: () => this.usersFile,
+      onPeerReload: (id) => this.reloadedIds.push(id),
       diskTimes: () => this.disk.times,
       log: (message) => this.lines.push(message),
       sendControl: (to, body) => {
@@ -329,4 +335,16 @@ test("a node's version is known only while it is connected, and 0.4.0 by its pro
   trio.link(1, 3, { oldest: 12, current: 14 });
   expect(versions()).toEqual(['1.0.1', '1.0.2', '0.4.0']);
   expect(ids.map((id) => trio.at(2).health.hasTokenWarning(id))).toEqual([false, false, false]);
+});
+
+test("peers learn of a node's reload once, and of its TLS failures and users file", () => {
+  const trio = new Trio();
+  const { health, reloadedIds } = trio.at(1);
+  const failures = new Map([[3, 'expired']]);
+  trio.at(2).tls = { reloadCount: 1, failures };
+  trio.pass(500);
+  trio.at(2).usersFile = 'differs';
+  trio.pass(500);
+  expect([health.findTlsFailures(2), health.findUsersFileState(2)]).toEqual([failures, 'differs']);
+  expect(reloadedIds).toEqual([2]);
 });

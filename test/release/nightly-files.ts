@@ -62,6 +62,7 @@ export const nightlyFiles = [
   'test/system/production.test.ts',
   'test/system/production-grow.test.ts',
   'test/system/tls.test.ts',
+  'test/system/changed-files.test.ts',
   'test/system/docs.test.ts',
   'test/cli/cron.test.ts',
   'test/server/tls-recipe.test.ts',

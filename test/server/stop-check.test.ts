@@ -6,11 +6,19 @@ import { findReasonToStay } from '../../src/server/stop-check.ts';
 function reasonWith(
   voters: number[],
   unreachable: number[],
-  { brokenLink = [] as number[], learners = [] as number[] } = {},
+  {
+    brokenLink = [] as number[],
+    learners = [] as number[],
+    tlsFails = {} as Record<number, number[]>,
+  } = {},
 ) {
   const unreachedBy = (nodeId: number) =>
     brokenLink.includes(nodeId) ? brokenLink.filter((id) => id !== nodeId) : [];
-  const nodes = voters.map((nodeId) => ({ nodeId, unreached: unreachedBy(nodeId) }));
+  const nodes = voters.map((nodeId) => ({
+    nodeId,
+    unreached: unreachedBy(nodeId),
+    tlsFailures: new Map(tlsFails[nodeId]?.map((id) => [id, 'expired'])),
+  }));
   const groups = [
     { voters, learners, unreachable: [] },
     { voters, learners, unreachable },
@@ -54,4 +62,11 @@ test('a node stays until a growing cluster can spare it', () => {
   expect(reasonWith([1], [], { learners: [2] })).toBeUndefined();
   expect(reasonWith([2, 3], [], { learners: [1] })).toBeUndefined();
   expect(reasonWith([1, 2, 3], [], { learners: [4] })).toBeUndefined();
+});
+
+test('a node stays if its certificates would keep it from a majority', () => {
+  expect(reasonWith([1, 2, 3], [], { tlsFails: { 1: [2], 3: [1] } })).toBe(
+    "node 1 couldn't rejoin, because new TLS connections fail from node 1 to 2, 3 to 1 (expired)",
+  );
+  expect(reasonWith([1, 2, 3], [], { tlsFails: { 3: [1, 2] } })).toBeUndefined();
 });

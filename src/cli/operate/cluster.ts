@@ -220,11 +220,11 @@ function waitingLines(partitions: ClusterStatus['partitions']): string {
 }
 
 /** These don't change the exit code: a rolling change of a setting waits for it after each node. */
-function warningLines({ differingSettings, clockWarning, tokenWarning }: ClusterStatus): string {
+function warningLines(status: ClusterStatus): string {
+  const { differingSettings, clockWarning, tokenWarning, usersWarning } = status;
   const lines = [
     ...differingSettings.map(({ name, values }) => `${name} differs: ${values}`),
-    ...(clockWarning === undefined ? [] : [clockWarning]),
-    ...(tokenWarning === undefined ? [] : [tokenWarning]),
+    ...[clockWarning, tokenWarning, usersWarning].filter((text) => text !== undefined),
   ].map((text) => `warning: ${text}\n`);
   return lines.length === 0 ? '' : `\n${lines.join('')}`;
 }

@@ -7,6 +7,9 @@ import { type NodeState, nodeStates } from './node-state.ts';
 /** The role of a node in the Raft groups. `mixed` means that it is a voter in only some of them. */
 export type ClusterNodeRole = 'voter' | 'learner' | 'mixed';
 
+/** What is wrong with a node's `aclfile`. `unreadable` includes a file with invalid rules. */
+export type UsersFileState = 'differs' | 'unreadable';
+
 /** A member of the cluster, as seen by this node. */
 export interface ClusterNode {
   readonly nodeId: number;
@@ -27,6 +30,9 @@ export interface ClusterNode {
   readonly unreached: readonly number[];
   /** Why a link between this node and the member is down. */
   readonly lastError?: string | undefined;
+  /** By peer, why the member couldn't open its link to that peer again. */
+  readonly tlsFailures?: ReadonlyMap<number, string> | undefined;
+  readonly usersFile?: UsersFileState | undefined;
   readonly role: ClusterNodeRole;
   /** The role that an operator has requested for the member, until the change is complete. */
   readonly requestedRole?: 'voter' | 'learner' | 'removed' | undefined;
@@ -173,10 +179,10 @@ export function redundancyOf(groups: readonly ClusterGroup[]): Redundancy {
   return { voterCount, reachableCount: voterCount - (worst?.unreachable.length ?? 0) };
 }
 
-/** Names each sick voter and each broken link between voters, except for nodes that are down. */
+/** Names sick voters, broken links between voters and TLS failures, but no nodes that are down. */
 export function problemsOf(nodes: readonly ClusterNode[]): readonly string[] {
   const voters = nodes.filter(({ role }) => role !== 'learner');
-  return voters.flatMap(({ nodeId, state, unreached }) => {
+  const problems = voters.flatMap(({ nodeId, state, unreached }) => {
     const missed = voters.filter((other) => unreached.includes(other.nodeId));
     const isSick = state !== 'up' && state !== 'connecting' && state !== 'down';
     return [
@@ -184,6 +190,34 @@ export function problemsOf(nodes: readonly ClusterNode[]): readonly string[] {
       ...missed.map((other) => `node ${nodeId} does not reach node ${other.nodeId}`),
     ];
   });
+  return [...problems, ...tlsProblemsOf(nodes)];
+}
+
+/** Names each error once, because nodes that share a certificate all have the same. */
+export function tlsProblemsOf(nodes: readonly ClusterNode[]): readonly string[] {
+  const linksByError = new Map<string, readonly string[]>();
+  for (const { nodeId, tlsFailures = [] } of nodes) {
+    for (const [peerId, error] of tlsFailures) {
+      linksByError.set(error, [...(linksByError.get(error) ?? []), `${nodeId} to ${peerId}`]);
+    }
+  }
+  return [...linksByError].map(
+    ([error, links]) => `new TLS connections fail from node ${links.join(', ')} (${error})`,
+  );
+}
+
+/** Doesn't advise ACL LOAD, because an outdated file would bring back old passwords. */
+export function findUsersWarning(nodes: readonly ClusterNode[]): string | undefined {
+  const texts = {
+    differs: "differs from the cluster's users",
+    unreadable: 'is unreadable or invalid',
+  };
+  const facts = Object.entries(texts).flatMap(([state, text]) => {
+    const ids = nodes.filter(({ usersFile }) => usersFile === state).map(({ nodeId }) => nodeId);
+    return ids.length === 0 ? [] : `the users file of ${nameNodes(ids)} ${text}`;
+  });
+  if (facts.length === 0) return undefined;
+  return `${facts.join('; ')}; see docs/operate/users.md#change-the-users`;
 }
 
 /**

@@ -102,6 +102,7 @@ export class Users {
   #first: UserMap = new Map([[defaultUserName, FIRST_USER]]);
   #requiredHash: ByteString = '';
   #closesChanged = false;
+  #revision = 0;
 
   constructor({ sha256Hex, file }: UsersOptions) {
     this.sha256Hex = sha256Hex;
@@ -142,9 +143,14 @@ export class Users {
     return this.#first;
   }
 
-  /** The users whose stored rules differ from those in `aclfile`, or that only one of them has. */
-  get differingNames(): readonly ByteString[] {
-    const ofFile = this.#withPassword(this.#first);
+  /** Grows whenever the users may have changed. */
+  get revision(): number {
+    return this.#revision;
+  }
+
+  /** Returns the users whose rules differ from those of a file, or that only one side has. */
+  namesDifferingFrom(file: UserMap): readonly ByteString[] {
+    const ofFile = this.#withPassword(new Map([[defaultUserName, FIRST_USER], ...file]));
     const current = this.all;
     const rulesIn = (users: UserMap, name: ByteString): ByteString | undefined => {
       const user = users.get(name);
@@ -260,6 +266,7 @@ export class Users {
   }
 
   #updateAll(): void {
+    this.#revision += 1;
     const stored = [...this.#stored].map(([name, text]) => [name, parseUser(text)] as const);
     this.#update(this.#withPassword(this.areStored ? new Map(stored) : this.#first));
   }

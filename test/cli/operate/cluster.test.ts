@@ -170,6 +170,28 @@ describe('fencepost cluster status', () => {
     expect(text).not.toContain('partition 0 can');
   });
 
+  test('shows last errors and differing users files, without changing the exit code', async () => {
+    const nodes = [
+      nodeOf(1, { usersFile: 'differs' }),
+      nodeOf(2, { usersFile: 'unreadable' }),
+      nodeOf(4, { role: 'learner', state: 'down', lastError: 'a=b, c' }),
+    ];
+    const view = viewOf(groupsOf([1, 1]), { nodes });
+    const { code, text } = await run(['status'], view);
+    const json = JSON.parse((await run(['status', '--json'], view)).text);
+    expect(json.usersWarning).toMatch(/node 1 differs.* node 2 is unreadable.*#change-the-users$/);
+    expect(text).toContain(`\nwarning: ${json.usersWarning}\n`);
+    expect(text).toContain('\nlast error with node 4: a=b; c\n');
+    expect([code, json.nodes[2].lastError]).toEqual([0, 'a=b; c']);
+  });
+
+  test('returns exit code 3 while new TLS connections fail', async () => {
+    const nodes = [nodeOf(1), nodeOf(2, { tlsFailures: new Map([[3, 'expired']]) }), nodeOf(3)];
+    const { code, text } = await run(['status'], viewOf(groupsOf([1, 1]), { nodes }));
+    expect(text).toContain('degraded: new TLS connections fail from node 2 to 3 (expired), as');
+    expect(code).toBe(3);
+  });
+
   test('returns exit code 2 while a partition has no leader', async () => {
     const { code, text } = await run(['status'], viewOf(groupsOf([1, 0, 1])));
     expect(text).toContain('1 of 3 partitions have no leader, as seen by node 1\n');
