@@ -15,7 +15,7 @@ import { certificatesIn, type FileContent, parseTlsFiles } from '../config/pem-f
 import { forFlag } from '../config/secret-files.ts';
 import type { ErrorReply } from '../resp/reply.ts';
 import type { Certificates, TlsAcceptorOptions } from '../transport/tls-acceptor.ts';
-import { tryWithItself } from '../transport/tls-trial.ts';
+import { type CertificateFailure, tryWithItself } from '../transport/tls-trial.ts';
 import type { PeerTls } from '../transport/types.ts';
 
 export const certificateAdvice = 'see docs/operate/tls.md#if-a-certificate-is-refused';
@@ -61,7 +61,7 @@ export class CertificateFiles implements Certificates {
     this.#paths = paths;
     this.#log = log;
     try {
-      this.#loaded = loadCertificates(this.#readNow());
+      this.#loaded = load(this.#readNow());
     } catch (failure) {
       throw new FencepostError('BAD_OPTION', `TLS certificates: ${messageOf(failure)}`, failure);
     }
@@ -143,7 +143,7 @@ export class CertificateFiles implements Certificates {
   #use(files: readonly FileContent[]): void {
     const old = this.#loaded;
     const isSame = files.every(({ content }, at) => old.files[at]?.content.equals(content));
-    if (!isSame) this.#loaded = loadCertificates(files);
+    if (!isSame) this.#loaded = load(files);
     this.#problem.count = 0;
     if (isSame) return;
     this.#reloadCount += 1;
@@ -171,7 +171,7 @@ export class CertificateFiles implements Certificates {
 }
 
 /** @throws Error if the certificates are invalid or don't match the key */
-export function loadCertificates(files: readonly FileContent[]): Loaded {
+function load(files: readonly FileContent[]): Loaded {
   const { cert, key, ca } = parseTlsFiles({ cert: files[0], key: files[1], ca: files[2] });
   const chain = certificatesIn(cert);
   const authorities = certificatesIn(ca);
@@ -243,6 +243,18 @@ export async function checkPeerCertificates(
   if (failure === undefined || failure.code === 'CERT_NOT_YET_VALID') return;
   const result = `nodes can't connect with ${findCertificatePaths(config)?.join(', ')}`;
   throw new FencepostError('BAD_OPTION', `${result}: the ${failure.text}; ${certificateAdvice}`);
+}
+
+/** Loads the files as a node would, and returns why a handshake with them fails. */
+export async function tryCertificateFiles(
+  files: readonly FileContent[],
+  clientCertificates: TlsAcceptorOptions['clientCertificates'],
+): Promise<CertificateFailure | undefined> {
+  try {
+    return await tryWithItself(load(files), clientCertificates);
+  } catch (failure) {
+    return { text: `certificate can't be loaded: ${messageOf(failure)}` };
+  }
 }
 
 /** Returns whether and how clients that use TLS have to send a certificate. */

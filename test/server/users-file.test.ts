@@ -4,7 +4,6 @@ import { join } from 'node:path';
 import { pino } from 'pino';
 import { expect, onTestFinished, test } from 'vitest';
 import { Config } from '../../src/config/config.ts';
-import type { Lease } from '../../src/keyspace/lease.ts';
 import { createUsers, UsersFileWatch } from '../../src/server/users.ts';
 
 const textOf = (password: string) => `user default off\nuser app on >${password} ~* +@lock\n`;
@@ -25,7 +24,7 @@ function open() {
   };
   const storeFile = () => {
     const leases = [...read().first].map(([key, user]) => ({ key, value: JSON.stringify(user) }));
-    users.follow({ list: () => leases as Lease[] });
+    users.follow({ list: () => leases } as unknown as Parameters<typeof users.follow>[0]);
   };
   const passwords = () => ['old', 'new'].filter((each) => users.logIn('app', each));
   return { users, watch, stateWith, storeFile, passwords };

@@ -16,7 +16,7 @@ import { runTool } from './tool.ts';
 /* The cluster's CA, and the one certificate that all nodes share. OpenSSL signs both. */
 
 export const certificateFile = 'fencepost/node.crt';
-export const keyFile = 'fencepost/node.key';
+const keyFile = 'fencepost/node.key';
 
 export function createAuthority(draft: Draft): void {
   draft.create('ca.crt', () => {

@@ -1,9 +1,7 @@
-import { messageOf } from '../../base/errors.ts';
 import type { Config } from '../../config/config.ts';
-import { certificateAdvice, findCertificatePaths, loadCertificates } from '../../server/tls.ts';
-import { tryWithItself } from '../../transport/tls-trial.ts';
+import { certificateAdvice, findCertificatePaths, tryCertificateFiles } from '../../server/tls.ts';
 import { writeError } from '../exit-codes.ts';
-import { certificateFile, keyFile } from './certificates.ts';
+import { certificateFile } from './certificates.ts';
 import { type Draft, refusal } from './draft.ts';
 import type { Member } from './members.ts';
 
@@ -31,7 +29,7 @@ export async function tryCertificates(
     await tryFiles(draft, names, 'other nodes');
   }
   // Clients may verify a certificate in another file with a CA that this folder doesn't have.
-  const [cert, key = keyFile] = names;
+  const [cert, key = ''] = names;
   if (config.number('tls-port') !== 0 && cert === certificateFile) {
     await tryFiles(draft, [cert, key, 'ca.crt'], 'clients');
   }
@@ -42,20 +40,10 @@ async function tryFiles(
   names: readonly string[],
   callers: 'other nodes' | 'clients',
 ): Promise<void> {
+  const files = names.map((path) => ({ path, content: draft.read(path) }));
   // Clients have their own certificates, if they need any.
-  const failure = await tryWithItself(
-    load(draft, names),
-    callers === 'clients' ? 'none' : 'required',
-  );
+  const failure = await tryCertificateFiles(files, callers === 'clients' ? 'none' : 'required');
   if (failure === undefined) return;
   const result = `${callers} couldn't connect to a node with ${names.join(', ')}`;
   throw refusal(`${result}: the ${failure.text}; ${certificateAdvice}`);
-}
-
-function load(draft: Draft, names: readonly string[]): ReturnType<typeof loadCertificates> {
-  try {
-    return loadCertificates(names.map((path) => ({ path, content: draft.read(path) })));
-  } catch (failure) {
-    throw refusal(messageOf(failure));
-  }
 }
