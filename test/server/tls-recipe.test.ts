@@ -39,6 +39,9 @@ test.each(shells)('the certificates from %s pass the strict checks of Python 3.1
   const args = ['verify', '-x509_strict', '-CAfile', 'ca.crt', serverCertificate, 'client.crt'];
   const output = execFileSync('openssl', args, { cwd, encoding: 'utf8' });
   expect(output).toBe(`${serverCertificate}: OK\nclient.crt: OK\n`);
+  // rustls refuses version 1, which OpenSSL 3.0 writes if there is no extension.
+  const fields = execFileSync('openssl', ['x509', '-text', '-in', 'client.crt'], { cwd });
+  expect(String(fields)).toContain('Version: 3');
 });
 
 test("the page's server grants a lock, reports its expiry and is healthy", async () => {
