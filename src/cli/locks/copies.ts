@@ -1,7 +1,7 @@
 import { limits } from '../../base/limits.ts';
 import { encodeText } from '../../base/lossless-text.ts';
 import { forceCommand } from '../../base/pasted-commands.ts';
-import { quoted } from '../../client/errors.ts';
+import { quoted, ReplyError } from '../../client/errors.ts';
 import { type Call, databasesOf, ignoreReplyError } from '../../client/inspection.ts';
 import { lockInfoOf } from '../../client/lock-info.ts';
 import { looksRandom } from '../../doctor/owners.ts';
@@ -34,9 +34,15 @@ export async function findCopies(context: Context, name: string): Promise<readon
   const copies: Copy[] = [];
   for (const db of used) {
     const read = (): Promise<readonly Copy[]> => readCopies(callOf(context), name, db);
-    copies.push(...((await inDatabase(context, db, read).catch(ignoreReplyError)) ?? []));
+    copies.push(...((await inDatabase(context, db, read).catch(ignoreDenial)) ?? []));
   }
   return copies;
+}
+
+/** Any other error leaves open whether the database has a copy. */
+function ignoreDenial(failure: unknown): undefined {
+  if (failure instanceof ReplyError && failure.message.startsWith('NOPERM ')) return undefined;
+  throw failure;
 }
 
 /**
