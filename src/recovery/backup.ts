@@ -1,56 +1,17 @@
 import { createHash } from 'node:crypto';
-import { ByteReader, ByteWriter } from '../base/byte-codec.ts';
-import { assert, FencepostError } from '../base/errors.ts';
+import { ByteWriter } from '../base/byte-codec.ts';
+import { FencepostError } from '../base/errors.ts';
 import { limits } from '../base/limits.ts';
-import { backupVersions, checkVersion } from '../base/versions.ts';
 import { publicClusterId } from '../cluster/cluster-identity.ts';
 import type { ServerPort } from '../commands/context.ts';
 import type { AdminRequest } from '../commands/server/cluster-view.ts';
 import type { Partition } from '../partition/partition.ts';
+import type { Entry } from '../raft/types.ts';
 import { bulk, type ErrorReply, error, NULL, type Reply } from '../resp/reply.ts';
 import type { Store } from '../store/store.ts';
-import type { RecoveredCheckpoint, SnapshotReader } from '../store/types.ts';
-import { readCheckpoint, writeCheckpoint, writeRows } from './snapshot-transfer.ts';
-
-/*
- * A backup file starts with `backupMagic` and ends with the SHA-256 of everything before it. In
- * between are records, each preceded by its length (u32, little endian): first the header, then the
- * rows of each partition's checkpoint. An empty list of rows ends a partition.
- */
-
-export const backupMagic = Buffer.from('FENCEBK1', 'latin1');
-
-export const backupHashBytes = 32;
-
-export interface BackupHeader {
-  /** The id that clients see. */
-  readonly clusterId: string;
-  /** Unix time. */
-  readonly createdAtMs: number;
-  /** By partition, starting with partition 0. */
-  readonly checkpoints: readonly RecoveredCheckpoint[];
-}
-
-function encodeHeader({ clusterId, createdAtMs, checkpoints }: BackupHeader): Buffer {
-  const writer = new ByteWriter();
-  writer.u8(backupVersions.current);
-  writer.string(clusterId);
-  writer.varint(createdAtMs);
-  writer.varint(checkpoints.length);
-  for (const checkpoint of checkpoints) writeCheckpoint(writer, checkpoint);
-  return writer.take();
-}
-
-/** @throws FencepostError `DATA_FORMAT` */
-export function decodeHeader(record: Buffer): BackupHeader {
-  const reader = new ByteReader(record);
-  checkVersion('the backup', reader.u8(), backupVersions);
-  const clusterId = reader.string();
-  const createdAtMs = reader.varint();
-  const count = reader.varint(record.length);
-  const checkpoints = Array.from({ length: count }, () => readCheckpoint(reader));
-  return { clusterId, createdAtMs, checkpoints };
-}
+import type { SnapshotReader } from '../store/types.ts';
+import { encodeEntry, encodeStart, type LogTail, recordOf } from './backup-format.ts';
+import { writeRows } from './snapshot-transfer.ts';
 
 interface BackupsOptions {
   readonly partitions: readonly Partition[];
@@ -88,17 +49,18 @@ export class Backups {
   }
 
   /** Returns the first or the next piece of a client's backup, and null at its end. */
-  async handle({ clientId, isNext }: BackupRequest, clients: Clients): Promise<Reply> {
+  async handle({ clientId, isNext, mayBeStale }: BackupRequest, clients: Clients): Promise<Reply> {
     if (isNext) return await this.#next(clientId);
     // Otherwise, the backup could lack locks that were acknowledged before it began.
     const [failure] = await this.#options.catchUp();
-    if (failure !== undefined) return failure;
+    const isStale = failure !== undefined;
+    if (isStale && !mayBeStale) return failure;
     for (let other = this.#running; other !== undefined; other = this.#running) {
       const isUsed = other.clientId !== clientId && clients.find(other.clientId) !== undefined;
       if (isUsed) return ALREADY_RUNNING;
       await this.#end(other);
     }
-    this.#running = { clientId, pieces: piecesOf(this.#options) };
+    this.#running = { clientId, pieces: withHash(piecesOf(this.#options, isStale)) };
     return await this.#next(clientId);
   }
 
@@ -140,35 +102,43 @@ const ALREADY_RUNNING = error('ERR another client is taking a backup from this n
 
 const NOT_RUNNING = error('ERR the backup has ended; start it again');
 
-/** Generates the content of a backup file. */
-async function* piecesOf({
-  partitions,
-  store,
-  checkpoint,
-}: BackupsOptions): AsyncGenerator<Buffer, void, void> {
-  const hash = createHash('sha256').update(backupMagic);
-  const recordOf = (body: Buffer): Buffer => {
-    const length = Buffer.alloc(4);
-    length.writeUInt32LE(body.length);
-    const record = Buffer.concat([length, body]);
-    hash.update(record);
-    return record;
-  };
+async function* withHash(pieces: AsyncIterable<Buffer>): AsyncGenerator<Buffer, void, void> {
+  const hash = createHash('sha256');
+  for await (const piece of pieces) {
+    hash.update(piece);
+    yield piece;
+  }
+  yield hash.digest();
+}
+
+/** @param isStale whether the node may have acknowledged entries that it hasn't applied */
+async function* piecesOf(
+  { partitions, store, checkpoint }: BackupsOptions,
+  isStale: boolean,
+): AsyncGenerator<Buffer, void, void> {
+  // A restore estimates the later tokens from this time.
+  const writtenAtMs = isStale ? store.identity.writtenAtMs : 0;
   const readers: SnapshotReader[] = [];
+  const tails: (LogTail & { readonly entries: readonly Entry[] })[] = [];
   try {
     // Open all checkpoints first, so that they are only moments apart.
     for (const partition of partitions) {
       await checkpoint(partition);
       const reader = await store.openSnapshot(partition.id);
-      assert(reader !== undefined, 'a partition with members has a checkpoint');
+      if (reader === undefined) throw incomplete();
       readers.push(reader);
+      if (!isStale) continue;
+      const { raft } = partition;
+      const entries = raft.findEntriesAfter(reader.checkpoint.index, Infinity);
+      if (entries === undefined || raft.lastIndex === 0) throw incomplete();
+      tails.push({ entries, entryCount: entries.length, lastTerm: raft.lastTerm });
     }
     const clusterId = publicClusterId(store.identity.clusterId);
     const checkpoints = readers.map((reader) => reader.checkpoint);
-    const header = encodeHeader({ clusterId, createdAtMs: Date.now(), checkpoints });
-    yield Buffer.concat([backupMagic, recordOf(header)]);
+    yield encodeStart({ clusterId, createdAtMs: writtenAtMs || Date.now(), checkpoints, tails });
     const writer = new ByteWriter(64 * 1024);
-    for (const reader of readers) {
+    for (const [id, reader] of readers.entries()) {
+      yield* piecesOfEntries(tails[id]?.entries ?? []);
       for (let isDone = false; !isDone; ) {
         const rows = await reader.read();
         isDone = rows.length === 0;
@@ -176,8 +146,26 @@ async function* piecesOf({
         yield recordOf(writer.take());
       }
     }
-    yield hash.digest();
   } finally {
     for (const reader of readers) await reader.close();
+  }
+}
+
+function incomplete(): FencepostError {
+  return new FencepostError('DATA_FOLDER_UNUSABLE', "this node hasn't received all data yet");
+}
+
+const entryPieceBytes = 256 * 1024;
+
+function* piecesOfEntries(entries: readonly Entry[]): Generator<Buffer> {
+  const records: Buffer[] = [];
+  let bytes = 0;
+  for (const entry of entries) {
+    const record = recordOf(encodeEntry(entry));
+    records.push(record);
+    bytes += record.length;
+    if (bytes < entryPieceBytes && entry !== entries.at(-1)) continue;
+    yield Buffer.concat(records.splice(0));
+    bytes = 0;
   }
 }

@@ -7,7 +7,7 @@ import { FencepostError } from '../../src/base/errors.ts';
 import { TimeLimitExceeded } from '../../src/base/meter.ts';
 import type { Prng } from '../../src/base/prng.ts';
 import { Config, readSettings } from '../../src/config/config.ts';
-import { backupHashBytes } from '../../src/recovery/backup.ts';
+import { backupHashBytes } from '../../src/recovery/backup-format.ts';
 import { readBackup } from '../../src/recovery/restore.ts';
 import { encodeReply } from '../../src/resp/reply.ts';
 import { OnePartition } from '../commands/one-partition.ts';

@@ -32,7 +32,7 @@ test('a backup ends if its client is idle, but not while the server prepares a p
       }),
   });
   const request = (isNext: boolean) =>
-    backups.handle({ clientId: 1, isNext }, { find: () => undefined });
+    backups.handle({ clientId: 1, isNext, mayBeStale: false }, { find: () => undefined });
   const first = request(false);
   await vi.advanceTimersByTimeAsync(limits.backupIdleMs);
   finishCheckpoint();

@@ -2,29 +2,46 @@ import fs from 'node:fs';
 import { open } from 'node:fs/promises';
 import { pipeline } from 'node:stream/promises';
 import { FencepostError } from '../../base/errors.ts';
-import { ReplyError } from '../../client/errors.ts';
+import type { Connection } from '../../client/connection.ts';
+import { ClusterDownError, ReplyError } from '../../client/errors.ts';
 import { type ClientOptions, readSettings as readClientSettings } from '../../client/settings.ts';
-import { clusterSettings } from '../../config/config.ts';
-import { countHiddenValues, readBackup, restore, verifyBackup } from '../../recovery/restore.ts';
-import { createUsers } from '../../server/users.ts';
+import { countHiddenValues, readBackup, verifyBackup } from '../../recovery/restore.ts';
 import { diskError, nodeDisk } from '../../store/platform.ts';
 import { publishDraft } from '../../store/replace-file.ts';
 import { chooseNode, closeAfter, type NodeFailure } from '../choose-node.ts';
-import { ownSettings, type Texts } from '../connection-options.ts';
 import { formatTable, type Output } from '../output.ts';
+import { findLongestLease } from './lease-wait.ts';
 
 /**
  * `fencepost backup FILE`: copies the data of a running server to a file, or to the standard output
- * if the file is `-`. An incomplete copy never gets the final name.
+ * if the file is `-`.
  */
 export async function backup(file: string, options: ClientOptions, output: Output): Promise<void> {
+  try {
+    await saveBackup(file, piecesFrom(options));
+  } catch (failure) {
+    if (failure instanceof ClusterDownError) failure.message += survivorsAdvice;
+    throw failure;
+  }
+  if (file === '-') return;
+  const { size: bytes } = fs.statSync(file);
+  output.print({ file, bytes }, `saved ${bytes} bytes to ${file}`);
+}
+
+const survivorsAdvice = '; if most of the nodes are lost for good, add --from-survivors';
+
+/** An incomplete copy never gets the final name. */
+export async function saveBackup(
+  file: string,
+  pieces: AsyncIterable<Buffer> | Iterable<Buffer>,
+): Promise<void> {
   const draft = `${file}.incomplete`;
   try {
-    if (file === '-') return await pipeline(piecesFrom(options), process.stdout, { end: false });
+    if (file === '-') return await pipeline(pieces, process.stdout, { end: false });
     // Other users must not be able to read the clients' data.
     const target = await open(draft, 'w', 0o600);
     try {
-      for await (const piece of piecesFrom(options)) await target.appendFile(piece);
+      for await (const piece of pieces) await target.appendFile(piece);
       await target.sync();
     } finally {
       await target.close();
@@ -35,12 +52,10 @@ export async function backup(file: string, options: ClientOptions, output: Outpu
     if (file !== '-') fs.rmSync(draft, { force: true });
     throw failure instanceof ReplyError ? failure : diskError(failure, `writing ${file}`);
   }
-  const { size: bytes } = fs.statSync(file);
-  output.print({ file, bytes }, `saved ${bytes} bytes to ${file}`);
 }
 
 /** The time for each piece, so it doesn't limit the size. The first one waits for checkpoints. */
-const pieceMsDefault = 60_000;
+export const pieceMsDefault = 60_000;
 
 /** Requests a backup from the first node that can provide it. */
 async function* piecesFrom(options: ClientOptions): AsyncGenerator<Buffer> {
@@ -56,17 +71,11 @@ async function* piecesFrom(options: ClientOptions): AsyncGenerator<Buffer> {
     // Even a rejected login needn't cost a backup, because that node may have outdated users.
     if (choice.chosen === undefined) continue;
     const { address, connection } = choice.chosen;
-    const request = (...words: readonly string[]) => {
-      const timer = closeAfter(connection, timeoutMs);
-      return connection.sendForBytes(words).finally(() => clearTimeout(timer));
-    };
     let hasBegun = false;
     try {
-      let piece = await request('FENCEPOST', 'BACKUP');
-      while (piece instanceof Buffer) {
+      for await (const piece of download(connection, timeoutMs)) {
         hasBegun = true;
         yield piece;
-        piece = await request('FENCEPOST', 'BACKUP', 'NEXT');
       }
       return;
     } catch (failure) {
@@ -75,6 +84,20 @@ async function* piecesFrom(options: ClientOptions): AsyncGenerator<Buffer> {
     } finally {
       connection.close();
     }
+  }
+}
+
+export async function* download(
+  connection: Connection,
+  timeoutMs: number,
+  ...options: readonly string[]
+): AsyncGenerator<Buffer> {
+  for (let words = options; ; words = ['NEXT']) {
+    const timer = closeAfter(connection, timeoutMs);
+    const request = connection.sendForBytes(['FENCEPOST', 'BACKUP', ...words]);
+    const piece = await request.finally(() => clearTimeout(timer));
+    if (!(piece instanceof Buffer)) return;
+    yield piece;
   }
 }
 
@@ -90,7 +113,9 @@ function clearestOf(failures: readonly NodeFailure[]): unknown {
 
 /** `fencepost backup --check FILE`: verifies a backup and shows what it contains. */
 export async function checkBackup(file: string, output: Output): Promise<void> {
-  const { clusterId, createdAtMs, partitions } = await readBackup(file);
+  const saved = await readBackup(file);
+  const { clusterId, createdAtMs, partitions } = saved;
+  const suggestedWaitSeconds = findLongestLease(saved)?.seconds ?? null;
   const rows = partitions.slice(1).map(({ committed }, at) => {
     const databases = Array.from({ length: committed.databaseCount }, (_, db) => db);
     const sizeOf = (total: number, db: number): number => total + committed.size(db);
@@ -106,44 +131,7 @@ export async function checkBackup(file: string, output: Output): Promise<void> {
   );
   const source = `cluster ${clusterId}${time === undefined ? '' : `, ${time}`}`;
   output.print(
-    { cluster: clusterId, time, scripts, partitions: rows },
+    { cluster: clusterId, time, scripts, partitions: rows, suggestedWaitSeconds },
     `${source}, ${scripts} scripts\n\n${table.trimEnd()}`,
-  );
-}
-
-/**
- * `fencepost restore FILE`: creates a data folder from a backup, or from the data folder of a
- * stopped node.
- */
-export async function restoreBackup(source: string, flags: Texts, output: Output): Promise<void> {
-  const readFile = (file: string): Buffer => fs.readFileSync(file);
-  const config = ownSettings(flags);
-  const { nodeId, peers } = clusterSettings(config, readFile);
-  // Several nodes with a restored folder would be separate clusters that grant the same locks.
-  const first = peers.size === 0 ? 0 : Math.min(...peers.keys());
-  if (nodeId !== first) {
-    const what = first === 0 ? '--node-id requires --peers' : `--node-id must be ${first}`;
-    const reason = 'only the first node in --peers is restored, and the others copy its data';
-    throw new FencepostError('BAD_OPTION', `${what}: ${reason}`);
-  }
-  const folder = config.text('dir');
-  const saved = await readBackup(source);
-  const tokensAbove = await restore(saved, {
-    folder,
-    partitionCount: config.number('partitions'),
-    tokensAbove: config.number('tokens-above'),
-    tokensFollowClock: config.text('tokens-above') === 'now',
-    peers,
-    nodeId: nodeId || 1,
-    // Only the flag counts, because a file in the configuration may be older than the backup.
-    users: flags.aclfile ? createUsers(config).first : undefined,
-  });
-  output.print(
-    { data: folder, tokensAbove },
-    [
-      `restored ${source} to ${folder}; new tokens start above ${tokensAbove}`,
-      'Locks that were acquired or extended after the backup are missing or expire too early.',
-      'Wait until they would have expired before you start the server.',
-    ].join('\n'),
   );
 }

@@ -134,7 +134,12 @@ export type AdminRequest =
   | { readonly kind: 'find-connections'; readonly args: readonly ByteString[] }
   | { readonly kind: 'count-subscribers'; readonly channels: readonly ByteString[] }
   /** Starts a backup for the client with this id, or returns its next piece. */
-  | { readonly kind: 'backup'; readonly clientId: number; readonly isNext: boolean }
+  | {
+      readonly kind: 'backup';
+      readonly clientId: number;
+      readonly isNext: boolean;
+      readonly mayBeStale: boolean;
+    }
   | { readonly kind: 'add'; readonly nodeId: number; readonly address: string }
   | { readonly kind: 'remove'; readonly nodeId: number }
   | { readonly kind: 'promote'; readonly nodeId: number }

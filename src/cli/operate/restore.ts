@@ -1,0 +1,50 @@
+import fs from 'node:fs';
+import { FencepostError } from '../../base/errors.ts';
+import { clusterSettings } from '../../config/config.ts';
+import { checkRestore, readBackup, restore } from '../../recovery/restore.ts';
+import { createUsers } from '../../server/users.ts';
+import { ownSettings, type Texts } from '../connection-options.ts';
+import type { Output } from '../output.ts';
+import { countDown } from './lease-wait.ts';
+
+/**
+ * `fencepost restore FILE`: creates a data folder from a backup, or from the data folder of a
+ * stopped node.
+ */
+export async function restoreBackup(
+  source: string,
+  { flags, waitMs }: { readonly flags: Texts; readonly waitMs: number | undefined },
+  output: Output,
+): Promise<void> {
+  const readFile = (file: string): Buffer => fs.readFileSync(file);
+  const config = ownSettings(flags);
+  const { nodeId, peers } = clusterSettings(config, readFile);
+  // Several nodes with a restored folder would be separate clusters that grant the same locks.
+  const first = peers.size === 0 ? 0 : Math.min(...peers.keys());
+  if (nodeId !== first) {
+    const what = first === 0 ? '--node-id requires --peers' : `--node-id must be ${first}`;
+    const reason = 'only the first node in --peers is restored, and the others copy its data';
+    throw new FencepostError('BAD_OPTION', `${what}: ${reason}`);
+  }
+  const folder = config.text('dir');
+  const saved = await readBackup(source);
+  const options = {
+    folder,
+    partitionCount: config.number('partitions'),
+    tokensAbove: config.number('tokens-above'),
+    tokensFollowClock: config.text('tokens-above') === 'now',
+    peers,
+    nodeId: nodeId || 1,
+    // Only the flag counts, because a file in the configuration may be older than the backup.
+    users: flags.aclfile ? createUsers(config).first : undefined,
+  };
+  const print = (line: string): void => output.print({}, line);
+  checkRestore(saved, options);
+  // The wait comes first, so that an interrupted restore leaves no data that could start too early.
+  await countDown(waitMs ?? 0, print);
+  const tokensAbove = await restore(saved, options);
+  print(`restored ${source} to ${folder}; new tokens start above ${tokensAbove}`);
+  if (waitMs !== undefined) return;
+  print('Locks that were acquired or extended after the backup are missing or expire too early.');
+  print('Wait until they would have expired before you start the server.');
+}

@@ -1,0 +1,44 @@
+import fs from 'node:fs';
+import { join } from 'node:path';
+import { expect, onTestFinished, test } from 'vitest';
+import { Connection } from '../../harness/connection.ts';
+import { NodeGroup } from '../../harness/node-group.ts';
+import { runMain } from '../../harness/run-main.ts';
+import { startServer } from '../../harness/server-process.ts';
+
+test('a restarted survivor provides the locks that it has never applied', {
+  tags: 'nightly',
+}, async () => {
+  const group = await NodeGroup.start({ partitionCount: 2 });
+  onTestFinished(() => group.stop());
+  const file = join(group.folder, 'backup');
+  const nodes = group.ids.flatMap((id) => ['--node', `127.0.0.1:${group.portOf(id)}`]);
+  const backUp = (...flags: string[]) => runMain(['backup', file, ...nodes, ...flags]);
+  expect((await backUp('--from-survivors')).stdout).toContain('nothing is missing');
+
+  // Node 3 must now store every grant.
+  await group.end(1, 'SIGKILL');
+  const names = Array.from({ length: 40 }, (_, at) => `lock:${at}`);
+  const owner = 'x'.repeat(20_000);
+  for (const name of names) await group.ask(2, 'SET', name, owner, 'NX', 'EX', '600');
+  const token = Number(await group.ask(2, 'KLOCK', 'longest', 'worker', '5400000'));
+  for (const id of [2, 3]) await group.end(id, 'SIGKILL');
+  expect(await backUp('--from-survivors')).toMatchObject({ code: 69 });
+  group.launch(3);
+  await expect.poll(async () => (await backUp()).stderr).toMatch(/CLUSTERDOWN.*--from-survivors/);
+  const { stdout, stderr } = await backUp('--from-survivors');
+  expect(stdout).toMatch(/, used\n.* are missing/);
+  expect(stderr.match(/no data from .*ECONNREFUSED/g)).toHaveLength(2);
+  const check = JSON.parse((await runMain(['backup', '--check', file, '--json'])).stdout);
+  expect(check.suggestedWaitSeconds).toBe(5400);
+
+  const dataFolder = join(group.folder, 'restored');
+  const restored = await runMain(['restore', file, '--data', dataFolder, '--wait', '1s']);
+  expect(restored.stdout).toMatch(/^waiting .* 1s left\nrestored .*\n$/);
+  const server = await startServer({ dataFolder });
+  onTestFinished(() => server.stop());
+  const client = await Connection.open(server.port);
+  for (const name of names) expect(await client.send('GET', name)).toBe(owner);
+  expect(await client.send('KLOCK', 'longest', 'worker', '1000')).toBeGreaterThan(token);
+  expect(fs.statSync(file).mode & 0o077).toBe(0);
+});
