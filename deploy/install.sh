@@ -2,7 +2,7 @@
 # Installs or updates one node, and waits until it is ready. Never touches /var/lib/fencepost.
 # "fencepost cluster setup" writes this whole folder, so make your changes in the folder above it.
 #
-#   sudo sh install.sh [--no-start]
+#   sudo sh install.sh [--no-start | --check]
 set -efu
 umask 022
 cd "$(dirname "$0")"
@@ -11,24 +11,28 @@ cd "$(dirname "$0")"
 
 etc=/etc/fencepost
 variables=/etc/fencepost.env
+member_file=/var/lib/fencepost-machine/member
 # Exists from a change until the restart, so that a second run completes an interrupted one.
+# Contains the HTTP port of the running process.
 outdated=$etc/.needs-restart
 override='To install anyway, which can stop all locking, first run "sudo systemctl stop fencepost".'
 
 main() {
-  case $* in '' | --no-start) ;; *) fail 'the only option is --no-start' ;; esac
+  case $* in '' | --no-start | --check) ;; *) fail 'use --no-start, --check or no option' ;; esac
   check_machine
   check_edits
-  if [ $# -gt 0 ]; then
+  if [ "$*" != --no-start ] && is_running; then check_running_node; fi
+  [ "$*" != --check ] || return 0
+  old_port=$(grep -s . $outdated || installed_port)
+  was_ready=false
+  if is_ready "$http"; then was_ready=true; fi
+  if [ "$*" = --no-start ]; then
     if needs_restart && is_running; then mark_outdated; fi
     has_program || install_program
     install_files
     say 'installed, but not started'
     return
   fi
-  was_ready=false
-  if is_running; then check_running_node; fi
-  if is_ready "$http"; then was_ready=true; fi
   if needs_restart; then
     check_majority
     mark_outdated
@@ -50,6 +54,8 @@ check_machine() {
   for tool in /usr/bin/node npm curl systemctl; do
     command -v $tool > /dev/null || fail "$tool is missing; install it first"
   done
+  /usr/bin/node -e 'process.exit(+(parseInt(process.versions.node) < 20))' ||
+    fail '/usr/bin/node is too old; install Node.js 20 or newer'
   bound=$(/usr/bin/node -e 'const server = net.createServer().listen(0, process.argv[1], () => {
     console.log(server.address().address); server.close(); })' "$address" 2> /dev/null) ||
     fail "this machine doesn't have the address $address." \
@@ -84,10 +90,11 @@ check_running_node() {
       "docs/operate/tls.md#replace-the-cluster-secret. $override"
 }
 
-# A running node reloads its certificates, and reads users.acl at ACL LOAD.
+# A running node reloads its certificates, and gets its users and members from its cluster.
 needs_restart() {
   for file in $files; do
     case $file in *.crt | *.key | */users.acl) continue ;; esac
+    if $was_ready && [ "$(checksum "$file")" = "$(checksum "/etc/$file")" ]; then continue; fi
     cmp -s "$file" "/etc/$file" || return 0
   done
   [ -e $outdated ] || ! has_program
@@ -137,10 +144,15 @@ install_files() {
     cmp -s "$file" "/etc/$file" || replace "/etc/$file" < "$file"
   done
   {
-    grep -svE '^FENCEPOST_(CONFIG|NODE_ID|HOST|PEER_HOST)=' $variables || true
+    grep -svE '^FENCEPOST_(CONFIG|NODE_ID|HOST|PEER_HOST|MEMBER_FILE)=' $variables || true
     printf 'FENCEPOST_%s\n' CONFIG=$etc/fencepost.conf NODE_ID="$id" \
-      HOST="$address" PEER_HOST="$address"
+      HOST="$address" PEER_HOST="$address" MEMBER_FILE=$member_file
   } | replace $variables
+  # A node of 0.6.0 doesn't create this file itself.
+  if [ -e /var/lib/fencepost/identity ] || [ -e /var/lib/fencepost.old/identity ]; then
+    mkdir -p ${member_file%/*}
+    touch $member_file
+  fi
   sync
 }
 
@@ -150,7 +162,7 @@ wait_until_ready() {
   until reply=$(get "$http/readyz") && [ "$reply" = ok ]; do
     problem=$(problem_in "$reply")
     seconds=$(($(date +%s) - start))
-    # A node can't become ready before a majority is running, or before "cluster add".
+    # A node can't become ready before a majority is running, or before it is a member.
     case $was_ready$reply in 'false[-]cluster'* | 'false[-]leaders'*)
       waiting=$((waiting + 1))
       case $reply in '[-]cluster'*) outside=$((outside + 1)) ;; esac
@@ -180,18 +192,28 @@ replace() {
   mv "$1.new" "$1"
 }
 
+# While http-port changes, a node has the old port until its restart.
+get() {
+  old=${1%:*}:${old_port:-${http##*:}}/${1##*/}
+  get_at "$1" || [ "$old" = "$1" ] || get_at "$old" || true
+}
+
+installed_port() {
+  grep -asi '^[[:space:]]*http-port' $etc/fencepost.conf | tail -n 1 | tr -cd 0-9
+}
+
 # These requests contain no secret, and must also work with an expired certificate.
 # 35 means that the port has no TLS.
-get() { fetch "https://$1" || { [ $? = 35 ] && fetch "http://$1"; } || true; }
+get_at() { fetch "https://$1" || { [ $? = 35 ] && fetch "http://$1"; }; }
 fetch() { curl --silent --insecure --globoff --noproxy '*' --max-time 3 "$1"; }
 is_ready() { [ "$(get "$1/readyz")" = ok ]; }
 is_any_other_ready() { for other in $others; do is_ready "$other" && return; done; false; }
 is_running() { systemctl is-active --quiet fencepost; }
-has_program() { sha256sum --check --status /opt/fencepost/archive.sha256 2> /dev/null; }
-mark_outdated() { mkdir -p $etc; touch $outdated; }
+has_program() { sha256sum -c /opt/fencepost/archive.sha256 > /dev/null 2>&1; }
+mark_outdated() { mkdir -p $etc; echo "$old_port" > $outdated; }
 problem_in() { printf '%s\n' "$1" | sed -n 's/^\[-\][a-z]* failed: //p' | head -n 1; }
 variable() { grep -s "^FENCEPOST_$1=" $variables | tail -n 1 | cut -d = -f 2 | tr -d "\"'"; }
-checksum() { grep -av '^peers ' "$1" | sha256sum; }
+checksum() { grep -asv '^peers ' "$1" | sha256sum; }
 secrets() { tr -d '\r' < "$1/cluster-secret" | grep -a '^[^#]' | sort -u; }
 say() { echo "node $id: $*"; }
 fail() { say "$@" >&2; exit 1; }

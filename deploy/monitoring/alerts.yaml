@@ -92,7 +92,7 @@ groups:
             locks whose expiry is a Unix time expire early.
           runbook: >-
             Run `fencepost cluster status` to see the difference. If the clock is far ahead, stop
-            that node until you have corrected it. See docs/operate/backup.md#if-a-clock-differs.
+            that node until you have corrected it. See docs/operate/token-safety.md#if-a-clock-differs.
 
       - alert: FencepostTokensUnprotected
         # Names no node: while a leader's clock is fast, the correct nodes report this.
@@ -107,7 +107,7 @@ groups:
             still work, but tokens could be reused if you lose the data or restore a backup.
           runbook: >-
             Run `fencepost cluster status`, and correct any wrong clock. If the warning remains,
-            follow docs/operate/backup.md#if-the-protection-is-off.
+            follow docs/operate/token-safety.md#if-the-protection-is-off.
 
       - alert: FencepostClientErrors
         # The window is much shorter than `for`, so errors that have stopped don't page.

@@ -97,6 +97,10 @@ export function reportNotHeld(name: string, owner: string): number {
   return exitCodes.failed;
 }
 
+export const lostMajorityAdvice =
+  'if most of the machines are lost for good, start with ' +
+  '"fencepost backup survivors.backup --from-survivors"';
+
 /** Explains how to log in if the server requires it. */
 export function withLoginHint(message: string): string {
   return message.replace(

@@ -68,7 +68,7 @@ export function nodeSummaryOf(node: StatusFields): NodeSummary {
 }
 
 /** Reads a map, which RESP2 transmits as a list of names and values. */
-function readPairs(reply: unknown): readonly (readonly [string, unknown])[] {
+export function readPairs(reply: unknown): readonly (readonly [string, unknown])[] {
   if (!Array.isArray(reply)) return [];
   return reply.flatMap((name, at) => (at % 2 === 0 ? [[String(name), reply[at + 1]]] : []));
 }

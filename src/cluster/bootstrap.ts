@@ -129,6 +129,7 @@ export interface BootstrapOptions {
   readonly peers: ReadonlyMap<number, string>;
   /** See `ClusterOptions`. */
   readonly onlyJoins?: boolean;
+  readonly wasMember?: boolean;
   readonly log: Log;
   readonly disk?: Disk;
   /** Lets the simulator replace the random ids. */
@@ -142,6 +143,10 @@ export interface BootstrapOptions {
 export interface WaitingNode {
   /** Requests a new cluster whose tokens are above `tokensAbove`. */
   requestCluster(tokensAbove: number): void;
+  /** Whether this machine has held a cluster, and no member of one has connected. */
+  readonly hasLostCluster: boolean;
+  /** Lets a machine that has held a cluster take part in creating another. */
+  startOver(): void;
   /** Returns why the node isn't serving yet. */
   reasonToWait(): string;
   /** What the operator can do about it. */
@@ -166,6 +171,7 @@ export class Bootstrap implements WaitingNode {
   #isSettled = false;
   /** Whether members have had enough time to connect to this node. */
   #mayCreate: boolean;
+  #wasMember: boolean;
   #incarnation: number;
   #founding: Founding | undefined;
   /** Set once an operator has asked for a new cluster. */
@@ -189,6 +195,8 @@ export class Bootstrap implements WaitingNode {
     this.#claim = randomId();
     this.#incarnation = incarnation;
     this.#mayCreate = options.waitsForMembers !== true;
+    // A founding record shows that the operator has already asked to start over.
+    this.#wasMember = options.wasMember === true && findFounding(folder, disk) === undefined;
     this.#founding = this.#mayFound ? findFounding(folder, disk) : undefined;
     this.result = new Promise((resolve, reject) => {
       this.#resolve = resolve;
@@ -278,8 +286,19 @@ export class Bootstrap implements WaitingNode {
     if (reason !== undefined) this.#reject(reason);
   }
 
+  get hasLostCluster(): boolean {
+    return this.#wasMember && this.#mayCreate && this.#members.size === 0;
+  }
+
+  startOver(): void {
+    if (this.#isSettled || !this.#wasMember) return;
+    this.#wasMember = false;
+    this.#reconnect();
+    this.#maybeFound();
+  }
+
   requestCluster(tokensAbove: number): void {
-    if (this.#isSettled) return;
+    if (this.#isSettled || this.#wasMember) return;
     if (this.#tokensAbove !== undefined && this.#tokensAbove >= tokensAbove) return;
     this.#tokensAbove = tokensAbove;
     const isCreator = this.#options.nodeId === this.#creator;
@@ -317,8 +336,11 @@ export class Bootstrap implements WaitingNode {
   }
 
   get advice(): string {
-    if (this.#members.size > 0) return 'if that cluster no longer exists, restart this node';
-    if (!this.#mayFound) return 'start the other members of the cluster';
+    if (this.#members.size > 0)
+      return `if that cluster no longer exists, restart this node; ${restoreAdvice}`;
+    const hasFormerMember = [...this.#waiting.values()].some(({ waiting }) => !waiting?.mayFound);
+    if (!this.#mayFound || hasFormerMember)
+      return `start the other members of the cluster; ${restoreAdvice}`;
     if (this.#requested !== undefined || this.#founding !== undefined) {
       return 'the nodes will create the cluster as soon as all of them are ready';
     }
@@ -341,7 +363,7 @@ export class Bootstrap implements WaitingNode {
    */
   get #mayFound(): boolean {
     const { clusterId, nodeId, peers, onlyJoins = false } = this.#options;
-    return clusterId === '' && peers.has(nodeId) && !onlyJoins;
+    return clusterId === '' && peers.has(nodeId) && !onlyJoins && !this.#wasMember;
   }
 
   /** The highest `tokensAbove` requested on any node; undefined if no cluster was requested. */
@@ -443,6 +465,9 @@ export class Bootstrap implements WaitingNode {
     }
   }
 }
+
+const restoreAdvice =
+  'if most members have lost their data, see docs/operate/recover.md#a-majority-is-lost-for-good';
 
 /** Refusals that come only from members of a cluster that this node may join. */
 const joinCodes = new Set<string>([

@@ -14,6 +14,8 @@ export interface ClusterOptions {
   readonly peers: ReadonlyMap<number, string>;
   /** Whether a node without data must never help create a cluster. */
   readonly onlyJoins?: boolean;
+  /** Whether this machine has held a cluster, whose locks an empty one would grant again. */
+  readonly wasMember?: boolean;
   /** Whether `peers` replaces the stored addresses in any case; see `startsMove`. */
   readonly hasMoved?: boolean;
   /** 0 to use the port of this node's entry in `peers`. */

@@ -1,4 +1,4 @@
-import { createPrivateKey, type KeyObject, X509Certificate } from 'node:crypto';
+import { createHash, createPrivateKey, type KeyObject, X509Certificate } from 'node:crypto';
 import { decodeSavedText, placeOf } from '../base/saved-text.ts';
 
 /* Certificates and keys in PEM or DER. Node.js accepts empty ones, and fails at each handshake. */
@@ -105,4 +105,9 @@ function attempt<Result>(parse: () => Result): Result | undefined {
   } catch {
     return undefined;
   }
+}
+
+/** Returns a hash of the certificates in a result of `parseTlsFiles`. It doesn't cover the key. */
+export function fingerprintOf({ cert, ca }: TlsFiles<unknown>): string {
+  return createHash('sha256').update(`${cert}\n${ca}`).digest('hex');
 }

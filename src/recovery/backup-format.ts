@@ -1,8 +1,9 @@
+import { createHash } from 'node:crypto';
 import { ByteReader, ByteWriter } from '../base/byte-codec.ts';
 import { backupVersions, checkVersion } from '../base/versions.ts';
 import type { Entry } from '../raft/types.ts';
-import type { RecoveredCheckpoint } from '../store/types.ts';
-import { readCheckpoint, writeCheckpoint } from './snapshot-transfer.ts';
+import type { RecoveredCheckpoint, RecoveredPartition } from '../store/types.ts';
+import { readCheckpoint, writeCheckpoint, writeRows } from './snapshot-transfer.ts';
 
 /*
  * A backup file starts with `backupMagic` and ends with the SHA-256 of everything before it. In
@@ -35,6 +36,48 @@ export interface LogTail {
 }
 
 export type SavedEntry = Pick<Entry, 'kind' | 'timeMs' | 'payload'>;
+
+type PartitionContent = Pick<RecoveredPartition, 'entries' | 'state'>;
+
+/** Generates the content of a file, in pieces of a limited size. */
+export async function* encodeBackup(
+  header: BackupHeader,
+  partitions: readonly PartitionContent[],
+): AsyncGenerator<Buffer, void, void> {
+  const hash = createHash('sha256');
+  const hashed = (piece: Buffer): Buffer => {
+    hash.update(piece);
+    return piece;
+  };
+  yield hashed(encodeStart(header));
+  const writer = new ByteWriter(64 * 1024);
+  for (const partition of partitions) {
+    for (const piece of piecesOfEntries(partition.entries)) yield hashed(piece);
+    for await (const rows of partition.state()) {
+      if (rows.length === 0) continue;
+      writeRows(writer, rows);
+      yield hashed(recordOf(writer.take()));
+    }
+    writeRows(writer, []);
+    yield hashed(recordOf(writer.take()));
+  }
+  yield hash.digest();
+}
+
+const entryPieceBytes = 256 * 1024;
+
+function* piecesOfEntries(entries: readonly SavedEntry[]): Generator<Buffer> {
+  const records: Buffer[] = [];
+  let bytes = 0;
+  for (const entry of entries) {
+    const record = recordOf(encodeEntry(entry));
+    records.push(record);
+    bytes += record.length;
+    if (bytes < entryPieceBytes && entry !== entries.at(-1)) continue;
+    yield Buffer.concat(records.splice(0));
+    bytes = 0;
+  }
+}
 
 export function recordOf(body: Buffer): Buffer {
   const length = Buffer.alloc(4);

@@ -1,5 +1,3 @@
-import { createHash } from 'node:crypto';
-import { ByteWriter } from '../base/byte-codec.ts';
 import { FencepostError } from '../base/errors.ts';
 import { limits } from '../base/limits.ts';
 import { publicClusterId } from '../cluster/cluster-identity.ts';
@@ -8,10 +6,10 @@ import type { AdminRequest } from '../commands/server/cluster-view.ts';
 import type { Partition } from '../partition/partition.ts';
 import type { Entry } from '../raft/types.ts';
 import { bulk, type ErrorReply, error, NULL, type Reply } from '../resp/reply.ts';
+import type { KeyAndValue } from '../store/platform.ts';
 import type { Store } from '../store/store.ts';
 import type { SnapshotReader } from '../store/types.ts';
-import { encodeEntry, encodeStart, type LogTail, recordOf } from './backup-format.ts';
-import { writeRows } from './snapshot-transfer.ts';
+import { encodeBackup, type LogTail } from './backup-format.ts';
 
 interface BackupsOptions {
   readonly partitions: readonly Partition[];
@@ -60,7 +58,7 @@ export class Backups {
       if (isUsed) return ALREADY_RUNNING;
       await this.#end(other);
     }
-    this.#running = { clientId, pieces: withHash(piecesOf(this.#options, isStale)) };
+    this.#running = { clientId, pieces: piecesOf(this.#options, isStale) };
     return await this.#next(clientId);
   }
 
@@ -102,15 +100,6 @@ const ALREADY_RUNNING = error('ERR another client is taking a backup from this n
 
 const NOT_RUNNING = error('ERR the backup has ended; start it again');
 
-async function* withHash(pieces: AsyncIterable<Buffer>): AsyncGenerator<Buffer, void, void> {
-  const hash = createHash('sha256');
-  for await (const piece of pieces) {
-    hash.update(piece);
-    yield piece;
-  }
-  yield hash.digest();
-}
-
 /** @param isStale whether the node may have acknowledged entries that it hasn't applied */
 async function* piecesOf(
   { partitions, store, checkpoint }: BackupsOptions,
@@ -135,17 +124,13 @@ async function* piecesOf(
     }
     const clusterId = publicClusterId(store.identity.clusterId);
     const checkpoints = readers.map((reader) => reader.checkpoint);
-    yield encodeStart({ clusterId, createdAtMs: writtenAtMs || Date.now(), checkpoints, tails });
-    const writer = new ByteWriter(64 * 1024);
-    for (const [id, reader] of readers.entries()) {
-      yield* piecesOfEntries(tails[id]?.entries ?? []);
-      for (let isDone = false; !isDone; ) {
-        const rows = await reader.read();
-        isDone = rows.length === 0;
-        writeRows(writer, rows);
-        yield recordOf(writer.take());
-      }
-    }
+    yield* encodeBackup(
+      { clusterId, createdAtMs: writtenAtMs || Date.now(), checkpoints, tails },
+      readers.map((reader, id) => ({
+        entries: tails[id]?.entries ?? [],
+        state: () => rowsOf(reader),
+      })),
+    );
   } finally {
     for (const reader of readers) await reader.close();
   }
@@ -155,17 +140,6 @@ function incomplete(): FencepostError {
   return new FencepostError('DATA_FOLDER_UNUSABLE', "this node hasn't received all data yet");
 }
 
-const entryPieceBytes = 256 * 1024;
-
-function* piecesOfEntries(entries: readonly Entry[]): Generator<Buffer> {
-  const records: Buffer[] = [];
-  let bytes = 0;
-  for (const entry of entries) {
-    const record = recordOf(encodeEntry(entry));
-    records.push(record);
-    bytes += record.length;
-    if (bytes < entryPieceBytes && entry !== entries.at(-1)) continue;
-    yield Buffer.concat(records.splice(0));
-    bytes = 0;
-  }
+async function* rowsOf(reader: SnapshotReader): AsyncGenerator<readonly KeyAndValue[]> {
+  for (let rows = await reader.read(); rows.length > 0; rows = await reader.read()) yield rows;
 }

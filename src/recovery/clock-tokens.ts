@@ -30,7 +30,7 @@ export function tokenFloorAt(wallMs: number): number {
  */
 export function findTokenWarning(lastToken: number, wallMs: number): string | undefined {
   const result = 'so --tokens-above now gives no protection against a loss of data';
-  const advice = 'see docs/operate/backup.md#if-the-protection-is-off';
+  const advice = 'see docs/operate/token-safety.md#if-the-protection-is-off';
   if (!isPlausible(wallMs)) {
     return `this node's clock shows ${timeOf(wallMs)}, which can't be right, ${result}; ${advice}`;
   }

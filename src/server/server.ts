@@ -216,9 +216,16 @@ export function noClusterReply(waiting: WaitingNode): Reply {
   return ownError('unavailable', `CLUSTERDOWN ${waiting.reasonToWait()}; ${waiting.advice}`);
 }
 
+const WAS_MEMBER = error(
+  'ERR this machine has held a cluster, and an empty one would grant its locks again; restore a ' +
+    'backup with "fencepost cluster setup --restore", or add --start-over once no lock is in use',
+);
+
 /** Operators can only ask a node without a cluster to create one. */
 function administerWaiting(waiting: WaitingNode, request: AdminRequest): Reply {
   if (request.kind !== 'init') return noClusterReply(waiting);
+  if (request.startsOver) waiting.startOver();
+  if (waiting.hasLostCluster) return WAS_MEMBER;
   waiting.requestCluster(request.tokensAbove);
   return error(`TRYAGAIN ${waiting.reasonToWait()}; ${waiting.advice}`);
 }

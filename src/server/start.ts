@@ -22,6 +22,7 @@ import {
 import { HttpPort } from './http-port.ts';
 import { KeepAlive } from './keep-alive.ts';
 import type { ListenAddress } from './listener.ts';
+import { recordMembership, wasMember } from './member-file.ts';
 import type { ListenerFilter } from './missed-messages.ts';
 import { keyEventFlagsOf, nodeSettingsOf, sharedSettingsOf } from './node-settings.ts';
 import { OpenFiles } from './open-files.ts';
@@ -93,7 +94,10 @@ async function start(options: Opened): Promise<RunningServer> {
       closeListeners(server, log, { connectedByMs: clock.wallMs - ageMs, channels }),
     clock,
     loop,
-    cluster: clusterSettings(config, options.readFile, peerTls(config, certificates)),
+    cluster: {
+      ...clusterSettings(config, options.readFile, peerTls(config, certificates)),
+      wasMember: wasMember(config),
+    },
     checkAddresses: () => checkPorts(config, certificates),
     log: (message, details, level = 'info') => log[level](details, message),
     onFailure: options.onFailure,
@@ -113,6 +117,7 @@ async function start(options: Opened): Promise<RunningServer> {
 
   const opened = await node.open(listenerOf(server, options, audit));
   const data = 'waiting' in opened ? await serveUntilJoined(opened, parts) : opened;
+  recordMembership(config, log);
   const connectionBytes = (): number => sessions.heldBytes;
   const running = await node.start(data, { commands, server, connectionBytes });
   const leaseCount = running.status().databases.reduce((sum, { keyCount }) => sum + keyCount, 0);

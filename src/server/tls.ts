@@ -11,7 +11,12 @@ import type { Logger } from 'pino';
 import { type ByteString, byteStringOfText } from '../base/byte-string.ts';
 import { FencepostError, messageOf } from '../base/errors.ts';
 import { type Config, noClientCertificates, setFailure } from '../config/config.ts';
-import { certificatesIn, type FileContent, parseTlsFiles } from '../config/pem-files.ts';
+import {
+  certificatesIn,
+  type FileContent,
+  fingerprintOf,
+  parseTlsFiles,
+} from '../config/pem-files.ts';
 import { forFlag } from '../config/secret-files.ts';
 import type { ErrorReply } from '../resp/reply.ts';
 import type { Certificates, TlsAcceptorOptions } from '../transport/tls-acceptor.ts';
@@ -83,6 +88,11 @@ export class CertificateFiles implements Certificates {
   /** When the certificate or one of its issuers expires, in ms since 1970. */
   get expiresAtMs(): number {
     return this.#loaded.expiresAtMs;
+  }
+
+  /** Lets `cluster apply` check that the node has loaded the folder's files. */
+  get fingerprint(): string {
+    return fingerprintOf(this.#loaded.options);
   }
 
   /** When it is time to replace the certificate. */

@@ -22,7 +22,9 @@ export interface InfoSources {
   readonly status: () => NodeStatus;
   readonly cluster: () => ClusterView;
   /** Undefined if the server has no TLS certificate. */
-  readonly certificates: { readonly expiresAtMs: number; readonly warnAtMs?: number } | undefined;
+  readonly certificates:
+    | { readonly expiresAtMs: number; readonly warnAtMs?: number; readonly fingerprint?: string }
+    | undefined;
   readonly wallMicros: () => number;
   readonly uptimeSeconds: () => number;
   /** 40 hexadecimal digits, different after each start. */
@@ -206,7 +208,10 @@ function replicationFields({ runId }: InfoSources): Fields {
 /** The name is that of Valkey 9.1. 0 means that there is no certificate. */
 function tlsFields({ certificates, wallMicros }: InfoSources): Fields {
   const expiresInMs = certificates && certificates.expiresAtMs - wallMicros() / 1_000;
-  return { tls_server_cert_expires_in_seconds: Math.floor((expiresInMs ?? 0) / 1_000) };
+  return {
+    tls_server_cert_expires_in_seconds: Math.floor((expiresInMs ?? 0) / 1_000),
+    ...(certificates?.fingerprint && { tls_fingerprint: certificates.fingerprint }),
+  };
 }
 
 /** In Redis the `children` fields count the processes that save snapshots. Fencepost has none. */

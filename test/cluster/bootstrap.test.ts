@@ -145,6 +145,22 @@ describe('a new cluster', () => {
     expect(await nodes[joiner - 1]?.result).toMatchObject({ kind: 'joined' });
   });
 
+  test.each([1, 3])('needs a request to start over if machine %i has held one', async (id) => {
+    const hosts = new Hosts();
+    const nodes = [1, 2, 3].map((each) => hosts.start(each, { wasMember: each === id }));
+    await hosts.settle();
+    for (const node of nodes) expect(node.advice).not.toContain('init');
+    for (const node of nodes) node.requestCluster(0);
+    await hosts.settle();
+    expect(hosts.foundingIds()).toEqual([undefined, undefined, undefined]);
+    expect(nodes[id - 1]?.hasLostCluster).toBe(true);
+    nodes[id - 1]?.startOver();
+    await hosts.settle();
+    expect(hosts.entries.get(1)?.kind).toBe('founder');
+    hosts.kill(id);
+    expect(hosts.start(id, { wasMember: true }).hello.waiting?.founding).not.toBe('');
+  });
+
   test('stays requested on all nodes while one is missing', async () => {
     const hosts = new Hosts();
     const [first, second] = [1, 2].map((id) => hosts.start(id));
@@ -339,7 +355,7 @@ test('a node names the cluster that it joins, and the remedy if that is gone', a
   first?.linked(memberHello(4, 'c1'.repeat(16)), false);
   await hosts.settle();
   expect(first?.reasonToWait()).toContain('joining the cluster of node 4: ');
-  expect(first?.advice).toBe('if that cluster no longer exists, restart this node');
+  expect(first?.advice).toMatch(/^if that cluster no longer exists, restart this node;.*recover/);
 });
 
 test('a node that has lost its data is reported as such, not as unreachable', async () => {

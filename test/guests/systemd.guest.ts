@@ -1,10 +1,11 @@
 import { join } from 'node:path';
-import { expect, test } from 'vitest';
+import { expect, onTestFinished, test } from 'vitest';
 import { protocolVersions } from '../../src/base/versions.ts';
 import { blocksOf, blockWith, printedCommands } from '../harness/manual.ts';
 import { buildRelease, lastRelease } from '../harness/release-build.ts';
 import { Guest } from './guest.ts';
 import { paths, shell } from './host.ts';
+import { Workers } from './workers.ts';
 
 /*
  * Follows docs/operate/production.md, and the guides that continue with its cluster. The host is
@@ -25,13 +26,7 @@ test('the workstation has the command, and reaches three machines', async () => 
         install /dev/stdin workstation/bin/$tool
     done`);
   await onWorkstation(blockWith('fencepost --version'));
-  for (const machine of machines) {
-    await machine.boot();
-    await machine.run(`useradd --create-home --shell /bin/bash --password '*' ops
-      cp -r .ssh ~ops
-      chown -R ops ~ops
-      echo 'ops ALL=(ALL) NOPASSWD: ALL' > /etc/sudoers.d/ops`);
-  }
+  for (const machine of machines) await prepare(machine);
 });
 
 test('the production guide creates a cluster, after a typing error in an address', async () => {
@@ -39,7 +34,9 @@ test('the production guide creates a cluster, after a typing error in an address
   await expect(install(mistyped)).rejects.toThrow(/node 2: running.*10.0.0.30 port 22/s);
   await expect(onWorkstation(installerOf(3))).rejects.toThrow("doesn't have the address");
   await expect(onWorkstation('fencepost cluster init --timeout 15s')).rejects.toThrow(/node 3/);
-  await install(blocksOf(1).join(''));
+  // The earlier request may already have created the cluster.
+  const output = await install(blocksOf(1).join('')).catch(String);
+  expect(output).toMatch(/CLUSTERDOWN|matches this folder/);
   expect(await onWorkstation(blocksOf(3).join(''))).toContain('it works');
   await waitForCluster();
   expect(await onWorkstation(blockWith('/metrics'))).toBe('fencepost_voters 3\n');
@@ -100,33 +97,61 @@ test('a restore brings back the locks of the backup, and repeats no later token'
   const token = await acquire('saved');
   await onWorkstation(blocksOf(6).join(''));
   const laterToken = await acquire('unsaved');
-  const [copy = '', stop = '', restore = '', start = ''] = blocksOf('Restore a backup', 'backup');
-  await onWorkstation(copy);
-  await on(machines, stop);
-  await on([first], restore);
-  await on(machines, start);
+  await install(blockWith('--restore', 'backup'));
   await expectRestored('saved', token);
   expect(await acquire('unsaved')).toBeGreaterThan(laterToken);
 });
 
-test('the only surviving node provides the data for a new cluster', async () => {
+test('the printed commands revoke leaked passwords, under load', async () => {
+  const workers = startWorkers();
+  await workers.untilUsed();
+  await install(`for user in backup admin; do
+    mv $user.password $user.leaked
+    openssl rand -hex 32 > $user.password
+    sed -i "s/$(cat $user.leaked)/$(cat $user.password)/" fencepost/users.acl
+  done
+  fencepost cluster setup`);
+  for (const { address } of machines) {
+    for (const user of ['backup', 'admin']) {
+      const download = `fencepost backup trial --node ${address} --user ${user} --requirepass-file`;
+      await expect(onWorkstation(`${download} ${user}.leaked`)).rejects.toThrow('WRONGPASS');
+      await onWorkstation(`${download} ${user}.password`);
+    }
+  }
+  await workers.untilUsed();
+  expect(workers.problems).toEqual([]);
+  expect(workers.errorCount).toBe(0);
+});
+
+test('eight commands replace two lost machines, and grant no held lock early', async () => {
+  const workers = startWorkers();
+  await workers.untilUsed();
   const token = await acquire('survivor');
-  // A read from the third node doesn't show that it has stored the lock.
   await expect.poll(() => third.run('grep -rl survivor /var/lib/fencepost')).not.toBe('');
-  await eraseData([first, second]);
-  await expect(acquire('minority')).rejects.toThrow(/CLUSTERDOWN/);
-  const blocks = blocksOf('A majority is lost', 'recover');
-  const [status = '', stop = '', setup = '', check = '', pack = '', copy = '', restore = ''] =
-    blocks;
-  await onWorkstation(status);
-  await on([third], stop);
-  const commands = printedCommands(await onWorkstation(setup));
-  await onWorkstation(commands.replaceAll('install.sh', '$& --no-start'));
-  for (const block of [check, pack]) await on([third], block);
-  await onWorkstation(copy);
-  await on([first], restore);
-  await on(machines, blockWith('enable --now', 'backup'));
+  // Only the wait can protect this lock, because the survivor never hears of it.
+  await third.run('ip route add blackhole 10.0.0.0/30');
+  const ttlMs = 420_000;
+  await expect
+    .poll(() => onWorkstation(`fencepost call KLOCK unknown holder ${ttlMs}`))
+    .toContain('integer');
+  const endMs = performance.now() + ttlMs;
+  for (const machine of [first, second]) await machine.discard();
+  await third.run('ip route delete blackhole 10.0.0.0/30');
+  const rivalMs = workers.timeOfGrant('unknown');
+  await Promise.all([first, second].map(prepare));
+
+  const typed = blockWith('--from-survivors', 'recover').replace('30s', '7m');
+  const printed = printedCommands(await onWorkstation(typed));
+  expect(await onWorkstation('cat survivors.backup')).not.toContain('unknown');
+  expect(await onWorkstation(printed)).toMatch(/7m left.*10s left.*matches this folder/s);
+  const commandCount = `. ./cluster.env\n${typed}${printed}`.split(/&&\s*|\n/).length;
+  expect(commandCount).toBeLessThanOrEqual(8);
+  const marginMs = (await rivalMs) - endMs;
+  expect(marginMs).toBeGreaterThan(0);
   await expectRestored('survivor', token);
+  await workers.untilUsed();
+  expect(workers.problems).toEqual([]);
+  console.log({ commandCount, marginMs, jobCount: workers.jobCount });
 });
 
 test('a lock survives the upgrade from the last release', async () => {
@@ -142,6 +167,23 @@ test('a lock survives the upgrade from the last release', async () => {
     .toContain(`cluster_protocol_version:${protocolVersions.current}`);
   await expectKept('upgrade', token);
 });
+
+async function prepare(machine: Guest): Promise<void> {
+  await machine.boot();
+  await machine.run(`useradd --create-home --shell /bin/bash --password '*' ops
+    cp -r .ssh ~ops
+    chown -R ops ~ops
+    echo 'ops ALL=(ALL) NOPASSWD: ALL' > /etc/sudoers.d/ops`);
+}
+
+function startWorkers(): Workers {
+  const workers = new Workers(
+    workstation,
+    machines.map(({ address }) => `${address}:7379`),
+  );
+  onTestFinished(() => workers.stop());
+  return workers;
+}
 
 function onWorkstation(script: string): Promise<string> {
   const env = { PATH: `${workstation}/bin:${process.env.PATH}`, npm_config_prefix: workstation };
@@ -209,7 +251,7 @@ async function startLastRelease(): Promise<void> {
       await machine.copy(join(release, name), { to: '/opt/fencepost/' });
     }
   }
-  await on(machines, blockWith('enable --now', 'backup'));
+  await on(machines, 'sudo systemctl enable --now fencepost');
   await waitForPorts();
   await onWorkstation(blockWith('cluster init'));
   await waitForCluster();

@@ -20,18 +20,28 @@ export function blockWith(text: string, page = 'production'): string {
   return block;
 }
 
-/** Returns the commands in the output of `cluster setup` that copy and run the installers. */
+/** Returns the commands in the output of `cluster setup` up to the first paragraph after them. */
 export function printedCommands(output: string): string {
-  const lines = output.match(/(?<=^ +)scp .*/gm);
-  if (lines === null) throw new Error(`no installer in:\n${output}`);
-  return lines.join('\n');
+  const lines = /(^ {2}(scp|sh|fencepost|\.) .*\n)+/m.exec(output)?.[0];
+  if (lines === undefined) throw new Error(`no command in:\n${output}`);
+  return lines.replace(/^ +/gm, '').trim();
 }
 
 /** Returns the code blocks of a step in the production guide of 0.5.0, which had no installer. */
 export function blocksByHand(step: number): readonly string[] {
-  const args = ['show', `${releases['19817d46']}:docs/operate/production.md`];
-  const page = execFileSync('git', args, { cwd: repositoryFolder(), encoding: 'utf8' });
-  return blocksIn(page.split(/^## /m).find((each) => each.startsWith(`${step}. `)) ?? '');
+  return releasedBlocks(`${releases['19817d46']}:docs/operate/production.md`, `${step}. `);
+}
+
+/**
+ * Returns the code blocks of a section in the manual of 0.6.0, whose commands must keep working.
+ */
+export function oldBlocksOf(heading: string, page: string): readonly string[] {
+  return releasedBlocks(`${releases.c1d39984}:docs/operate/${page}.md`, heading);
+}
+
+function releasedBlocks(file: string, heading: string): readonly string[] {
+  const page = execFileSync('git', ['show', file], { cwd: repositoryFolder(), encoding: 'utf8' });
+  return blocksIn(page.split(/^## /m).find((each) => each.startsWith(heading)) ?? '');
 }
 
 function readPage(page: string): string {

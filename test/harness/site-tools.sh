@@ -36,7 +36,9 @@ case $tool in
     shift
     cd "$MACHINE/home"
     unset $(env | grep -o '^FENCEPOST_[A-Z_]*')
-    MACHINE=$MACHINE HOME=$PWD sh -c "$(printf '%s\n' "$*" | relocate)" ;;
+    MACHINE=$MACHINE HOME=$PWD sh -c "$(printf '%s\n' "$*" | relocate)"
+    # The connection breaks after a command that matches this pattern.
+    case $* in $BREAK_AFTER) echo 'broken pipe' >&2; exit 255 ;; esac ;;
   scp)
     case $1 in -*) shift ;; esac
     for target; do :; done

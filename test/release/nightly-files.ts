@@ -61,6 +61,7 @@ export const nightlyFiles = [
   // TLS between nodes, and pasted commands: `transport/tls` and `cli/quick-start`.
   'test/system/production.test.ts',
   'test/system/production-grow.test.ts',
+  'test/system/production-recovery.test.ts',
   'test/system/tls.test.ts',
   'test/system/changed-files.test.ts',
   'test/system/docs.test.ts',

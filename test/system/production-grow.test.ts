@@ -166,13 +166,12 @@ test.skipIf(process.platform !== 'linux' || lacks('redis') || lacksRelease(lastR
     });
     const [open = '', turnOff = '', close = ''] = blocksOf('Add TLS', 'grow');
     const [load = ''] = blocksOf('Change the users', 'users');
-    await site.asAdmin(load);
     await installEach(open);
     const FENCEPOST_URL = site.here(
       `rediss://app:${site.read('app.password').trim()}@10.0.0.1:7380`,
     );
     await application.deploy(2, { REDIS_URL, FENCEPOST_URL }, { ca: site.read('ca.crt') });
-    await site.asAdmin(turnOff + load.replace('7379', '7380'));
+    await site.install(turnOff + load);
     await installEach(close);
     expect(await site.asAdmin('fencepost call ACL LIST')).toContain('user default off');
     await application.stop();

@@ -2,15 +2,17 @@ import { once } from 'node:events';
 import { connect } from 'node:tls';
 import { expect, onTestFinished, test } from 'vitest';
 import { Prng } from '../../src/base/prng.ts';
-import { blocksOf, blockWith, printedCommands } from '../harness/manual.ts';
+import { blocksOf, blockWith } from '../harness/manual.ts';
 import { repositoryFolder } from '../harness/product.ts';
 import { Site } from '../harness/site.ts';
 import { seedOf } from '../seed.ts';
+import { findDifferences } from './production-folder.ts';
 import { Load } from './production-load.ts';
 
 /*
- * Pastes the operators' guides on one cluster, in a random order, under load. Each guide ends with
- * three healthy nodes, which the next guide again calls 10.0.0.1 to 10.0.0.3.
+ * Pastes the operators' guides on one cluster, in a random order, under load. After `cluster
+ * setup`, it runs only the printed commands, and compares the cluster with the folder. Each guide
+ * ends with three healthy nodes, which the next guide again calls 10.0.0.1 to 10.0.0.3.
  *
  * Left out: growing a single server, `moved yes`, the loss of all disks, and a downgrade.
  */
@@ -32,6 +34,8 @@ const guides = [
   freeStuckLock,
   addAndRemoveUser,
   changePassword,
+  changeAdministrator,
+  changeHttpPort,
   loseAdministrator,
   addAndRemoveNode,
   replaceNode,
@@ -65,7 +69,8 @@ test.skipIf(process.platform !== 'linux')(
       await load.check();
       console.log(`${load.jobCount} jobs so far; longest gap: ${load.takeLongestGapMs()} ms`);
       expect([...load.problems]).toEqual([]);
-      await expect.poll(findWrongLogins).toEqual([]);
+      expect(await findWrongLogins()).toEqual([]);
+      expect(await findDifferences(site)).toEqual([]);
     }
     await checkNegativeControls();
   },
@@ -118,7 +123,7 @@ async function addAndRemoveUser(): Promise<void> {
   await site.install(`rm orders.password; ${loadUsers}`);
 }
 
-/** Node 1 is down while the old password is removed, and keeps its outdated file. */
+/** Node 1 is down while the old password is removed. */
 async function changePassword(): Promise<void> {
   const password = passwordOf('app');
   await site.paste('openssl rand -hex 32 > new.password');
@@ -128,9 +133,22 @@ async function changePassword(): Promise<void> {
   await load.deploy();
   await site.on(1, 'systemctl kill');
   editUsers((text) => text.replace(`>${password} `, ''));
-  await site.asAdmin(loadUsers.replace(/(node-|0\.0\.)1/g, (_, start) => `${start}2`));
+  await expect(site.paste('fencepost cluster apply --wait 1s')).rejects.toThrow('node 1 at');
+  expect(await accepts(2, `app ${password}`)).toBe(false);
   retired.push({ user: 'app', password });
-  await site.on(1, 'systemctl start');
+  await site.install(setup);
+}
+
+async function changeAdministrator(): Promise<void> {
+  const password = passwordOf('admin');
+  await site.paste('openssl rand -hex 32 > admin.password');
+  editUsers((text) => text.replace(password, passwordOf('admin')));
+  await site.install(setup);
+  retired.push({ user: 'admin', password });
+}
+
+async function changeHttpPort(): Promise<void> {
+  await site.install(`sed -i 's/^http-port .*/http-port 8443/' fencepost/fencepost.conf; ${setup}`);
 }
 
 async function loseAdministrator(): Promise<void> {
@@ -146,11 +164,10 @@ async function loseAdministrator(): Promise<void> {
 }
 
 async function addAndRemoveNode(): Promise<void> {
-  const [list = '', add = ''] = blocksOf('Add a node', 'cluster');
+  const [list = ''] = blocksOf('Add a node', 'cluster');
   const [remove = '', clean = ''] = blocksOf('Remove a node', 'cluster');
   site.addMachine(4);
   await site.install(list);
-  await site.asAdmin(add);
   const status = await site.asAdmin('fencepost cluster status --wait --node 10.0.0.4:7379');
   expect(status).toContain(' 1/2/3/4\n');
   await site.install(remove);
@@ -206,35 +223,21 @@ async function stopFully(): Promise<void> {
 }
 
 async function restoreOldBackup(): Promise<void> {
-  const [copy = '', stop = '', restore = ''] = blocksOf('Restore a backup', 'backup');
-  await site.paste(copy);
   await load.stop();
-  await onAll(stop);
-  await site.on(1, restore);
-  await startRestored();
+  await restore(blockWith('--restore', 'backup'));
 }
 
 async function loseMajority(): Promise<void> {
-  const [compare = '', stop = '', list = '', check = '', pack = '', copy = '', restore = ''] =
-    blocksOf('A majority is lost', 'recover');
   await load.stop();
   for (const number of [1, 2]) await site.loseMachine(number);
-  expect(await site.asAdmin(compare)).toContain('last=');
-  await site.on(3, stop);
   site.swap(2, 5);
   for (const number of [1, 2]) site.addMachine(number);
-  const commands = printedCommands(await site.paste(list));
-  await site.paste(commands.replaceAll('install.sh', '$& --no-start'));
-  await site.on(3, check + pack);
-  await site.paste(copy);
-  expect(await site.on(1, restore)).toContain('new tokens start above');
-  await startRestored();
+  await restore(blockWith('--from-survivors', 'recover'));
 }
 
 /** The workers have finished their jobs, which replaces the wait for the old locks' expiry. */
-async function startRestored(): Promise<void> {
-  await onAll(blockWith('enable --now', 'backup'));
-  await untilOk();
+async function restore(block: string): Promise<void> {
+  await site.install(block.replace('--wait 30s', '--wait 1s'));
   expect(await site.asAdmin('fencepost call GET kept')).toContain('keeper');
   await load.start();
 }
@@ -242,6 +245,10 @@ async function startRestored(): Promise<void> {
 async function checkNegativeControls(): Promise<void> {
   await site.asAdmin(`fencepost call ACL SETUSER app '>${retired[0]?.password}'`);
   await expect.poll(findWrongLogins).toContain('node 3 accepts a retired password of app');
+  await site.asAdmin('fencepost call CONFIG SET maxclients 998');
+  expect(await findDifferences(site)).toEqual(
+    expect.arrayContaining(['node 1: maxclients', 'node 1: passwords']),
+  );
   await site.asAdmin('fencepost call DEL kept');
   await Promise.all([load.runJob('one', 1), load.runJob('other', 2), load.check()]);
   const all = ['lost lock', 'lost the kept lock', 'overlap', 'smaller token'];
@@ -272,7 +279,7 @@ async function accepts(number: number, login: string): Promise<boolean> {
 }
 
 function untilOk(): Promise<string> {
-  return site.asAdmin(blockWith('--wait', 'backup'));
+  return site.asAdmin('fencepost cluster status --wait');
 }
 
 async function onAll(script: string): Promise<void> {

@@ -1,7 +1,7 @@
 import { afterAll, beforeAll, describe, expect, onTestFinished, test } from 'vitest';
 import { parse } from 'yaml';
 import { protocolVersions } from '../../src/base/versions.ts';
-import { blocksByHand, blocksOf, blockWith } from '../harness/manual.ts';
+import { blocksByHand, blocksOf, blockWith, oldBlocksOf } from '../harness/manual.ts';
 import { repositoryFolder } from '../harness/product.ts';
 import { buildRelease, lacksRelease } from '../harness/release-build.ts';
 import { Site } from '../harness/site.ts';
@@ -12,6 +12,7 @@ const isLinux = process.platform === 'linux';
 const slow = { timeout: 600_000 };
 const setup = blocksOf('Change the cluster').join('');
 const untilOk = 'fencepost cluster status --wait';
+const loadUsers = () => oldBlocksOf('Change the users', 'users').join('');
 const downgrade = blocksOf('Back to', 'upgrade').join('');
 const addSetting = `echo 'maxclients 999' >> fencepost/fencepost.conf; ${setup}`;
 
@@ -74,7 +75,7 @@ describe.skipIf(!isLinux)('a new cluster', slow, () => {
   test('is unchanged by a repeated installer', async () => {
     await site.on(1, 'sed -i 1iFENCEPOST_LOG_LEVEL=info /etc/fencepost.env');
     const before = await stateOf(site);
-    expect(await site.install(setup)).toBe('node 1: ready\nnode 2: ready\nnode 3: ready\n');
+    expect(await site.install(setup)).toMatch(/^(node \d: ready\n){3}the cluster is ok.*\n$/);
     expect(await stateOf(site)).toBe(before);
   });
 
@@ -86,19 +87,6 @@ describe.skipIf(!isLinux)('a new cluster', slow, () => {
     const script = `cp -r node-1 ${name} && cd ${name} && ${change} && sh install.sh`;
     await expectRefusal(site, () => site.on(1, script), text);
   });
-
-  test.for(['rm', 'truncate -s 0', 'truncate -s -1'])(
-    'keeps running with its data during a restore after "%s locks.backup"',
-    async (damage) => {
-      await site.asAdmin(`fencepost backup locks.backup; scp locks.backup 10.0.0.1:`);
-      await site.paste(`${damage} locks.backup; ssh 10.0.0.1 ${damage} locks.backup`);
-      const [copy = '', stop = '', restore = ''] = blocksOf('Restore a backup', 'backup');
-      const text = damage === 'rm' ? "can't read the backup" : 'incomplete';
-      await expectRefusal(site, () => site.paste(copy), text);
-      for (const block of [stop, restore]) await expectRefusal(site, () => site.on(1, block), text);
-      expect(await site.on(1, 'ls /var/lib')).toBe('fencepost\n');
-    },
-  );
 
   test('serves the application and the backup without the first node', async () => {
     const before = await runApplication();
@@ -132,11 +120,9 @@ test.skipIf(!isLinux)('a cluster of one gets two more nodes', slow, async () => 
   const site = await Site.create();
   onTestFinished(() => site.remove());
   await site.paste('fencepost cluster setup 10.0.0.1');
-  await site.install(setup);
+  await expect(site.install(setup)).rejects.toThrow('cluster init');
   await site.paste(blocksOf(3).join(''));
   await site.install(blocksOf(1).join(''));
-  const join = blockWith('cluster promote', 'cluster');
-  for (const id of ['2', '3']) await site.asAdmin(join.replaceAll('4', id));
   expect(await site.asAdmin(untilOk)).toContain(' 1/2/3\n');
 });
 
@@ -157,7 +143,7 @@ test.skipIf(!isLinux || lacksRelease('19817d46'))(
     await site.paste(blocksByHand(3).join(''));
     await site.asAdmin(`fencepost call ACL SETUSER app resetpass '>new' '~a"\\*'`);
     site.write('app.password', 'new\n');
-    await expect(site.asAdmin(blockWith('ACL LOAD', 'users'))).rejects.toThrow('ACL SETUSER');
+    await expect(site.asAdmin(loadUsers())).rejects.toThrow('lacks the password');
     const snapshot = 'fencepost call ACL LIST; fencepost call KLOCK kept me 3600000';
     const before = await site.asAdmin(snapshot);
     // The new command can still sort the old cluster's locks.
@@ -181,7 +167,7 @@ test.skipIf(!isLinux || lacksRelease('19817d46'))(
     for (const name of [3, 4]) await step(name);
     await expect.poll(() => step(5)).toContain(`protocol_version:${protocolVersions.current}`);
     await site.install(blockWith('--renew', 'tls'));
-    await site.asAdmin(blockWith('ACL LOAD', 'users'));
+    await site.asAdmin(loadUsers());
     expect(await site.asAdmin(snapshot)).toBe(before);
     await expectDowngrade(site);
   },
@@ -198,8 +184,8 @@ async function expectDowngrade(site: Site): Promise<void> {
   await site.asAdmin(blocksOf('Back up', 'backup').join(''));
   await site.asAdmin(`mv app.password old.password; echo newer > app.password
     sed -i -E '/^user app /s/#[0-9a-f]+/>newer/' fencepost/users.acl
-    ${blockWith('ACL LOAD', 'users')}`);
-  const [copy = '', stop = '', restore = ''] = blocksOf('Restore a backup', 'backup');
+    ${loadUsers()}`);
+  const [copy = '', stop = '', restore = ''] = oldBlocksOf('Restore a backup', 'backup');
   await site.paste(copy);
   for (const id of [1, 2, 3]) await site.on(id, stop);
   await site.on(1, restore);

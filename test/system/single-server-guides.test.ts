@@ -31,7 +31,8 @@ test.skipIf(cannotRun)('a single server is restored, downgraded and upgraded', s
   onTestFinished(() => site.remove());
   site.write('fencepost-0.5.0.tgz', await buildRelease(release));
   await site.paste('scp fencepost-*.tgz 10.0.0.1:');
-  const paste = (heading: string, page: string) => site.on(1, blocksOf(heading, page).join(''));
+  const paste = (heading: string, page: string) =>
+    site.on(1, blocksOf(heading, page).join('').replace('--wait 30s', '--wait 1s'));
   const run = (command: string) => site.on(1, `FENCEPOST_HOST=10.0.0.1 fencepost ${command}`);
   const expectVersion = (version: string) =>
     expect.poll(() => run('call INFO')).toContain(`fencepost_version:${version}`);
@@ -42,7 +43,6 @@ test.skipIf(cannotRun)('a single server is restored, downgraded and upgraded', s
   await run('backup locks.backup');
   await run('call DEL kept');
   await paste('Restore a single server', 'backup');
-  await site.on(1, 'systemctl start');
   await expect.poll(() => run('call GET kept')).toContain('me');
 
   await run("call ACL SETUSER app on '>new' '~*' +@lock");

@@ -5,20 +5,27 @@ import { FencepostError } from '../../base/errors.ts';
 import type { Connection } from '../../client/connection.ts';
 import { ClusterDownError, ReplyError } from '../../client/errors.ts';
 import { type ClientOptions, readSettings as readClientSettings } from '../../client/settings.ts';
-import { countHiddenValues, readBackup, verifyBackup } from '../../recovery/restore.ts';
+import { findLongestLease } from '../../recovery/longest-lease.ts';
+import { countHiddenValues, countKeys, readBackup, verifyBackup } from '../../recovery/restore.ts';
+import { backUpStopped } from '../../recovery/stopped-node.ts';
 import { diskError, nodeDisk } from '../../store/platform.ts';
 import { publishDraft } from '../../store/replace-file.ts';
 import { chooseNode, closeAfter, type NodeFailure } from '../choose-node.ts';
 import { formatTable, type Output } from '../output.ts';
-import { findLongestLease } from './lease-wait.ts';
 
 /**
  * `fencepost backup FILE`: copies the data of a running server to a file, or to the standard output
  * if the file is `-`.
+ *
+ * @param source the server, or the data folder of a stopped node
  */
-export async function backup(file: string, options: ClientOptions, output: Output): Promise<void> {
+export async function backup(
+  file: string,
+  source: ClientOptions | string,
+  output: Output,
+): Promise<void> {
   try {
-    await saveBackup(file, piecesFrom(options));
+    await saveBackup(file, typeof source === 'string' ? backUpStopped(source) : piecesFrom(source));
   } catch (failure) {
     if (failure instanceof ClusterDownError) failure.message += survivorsAdvice;
     throw failure;
@@ -117,9 +124,7 @@ export async function checkBackup(file: string, output: Output): Promise<void> {
   const { clusterId, createdAtMs, partitions } = saved;
   const suggestedWaitSeconds = findLongestLease(saved)?.seconds ?? null;
   const rows = partitions.slice(1).map(({ committed }, at) => {
-    const databases = Array.from({ length: committed.databaseCount }, (_, db) => db);
-    const sizeOf = (total: number, db: number): number => total + committed.size(db);
-    const keys = databases.reduce(sizeOf, 0);
+    const keys = countKeys(committed);
     const values = countHiddenValues(committed);
     return { partition: at + 1, lastToken: committed.lastToken, keys, values };
   });

@@ -2,7 +2,7 @@ import { setTimeout as sleep } from 'node:timers/promises';
 import { type ClusterStatus, clusterStatusOf, nodeSummaryOf } from '../../client/cluster-status.ts';
 import { hasOnePartition, nameNodes } from '../../commands/server/cluster-view.ts';
 import { formatDuration } from '../duration.ts';
-import { exitCodes } from '../exit-codes.ts';
+import { exitCodes, lostMajorityAdvice } from '../exit-codes.ts';
 import { formatTable } from '../output.ts';
 import { type Answer, type CallOptions, sendCommand } from '../send-command.ts';
 
@@ -29,7 +29,10 @@ export async function showCluster(
   const isTerminal = options.output.isTTY === true;
   options.output.write(json ? statusJson(status) : statusText(status, isTerminal));
   if (status.state === 'ok') return exitCodes.done;
-  return status.state.startsWith('degraded') ? exitCodes.degraded : exitCodes.leaderless;
+  if (status.state.startsWith('degraded')) return exitCodes.degraded;
+  const downCount = status.nodes.filter(({ state }) => state === 'down').length;
+  if (!json && downCount * 2 >= status.nodes.length) options.writeError(lostMajorityAdvice);
+  return exitCodes.leaderless;
 }
 
 const statusPollMs = 500;

@@ -1,7 +1,13 @@
 import { setTimeout as sleep } from 'node:timers/promises';
 import { FencepostError } from '../../base/errors.ts';
 import { exitCodes } from '../exit-codes.ts';
-import { type CallOptions, sendCommand } from '../send-command.ts';
+import { type CallOptions, type ServerAddress, sendCommand } from '../send-command.ts';
+
+interface InitFlags {
+  /** The highest token that may have been used before all data was lost. */
+  readonly tokensAbove?: string;
+  readonly startOver?: boolean;
+}
 
 /** The interval at which `cluster init` checks whether the cluster is ready. */
 const initPollMs = 200;
@@ -10,11 +16,10 @@ const initPollMs = 200;
  * `fencepost cluster init`: creates a cluster and waits until the queried node belongs to it. Only
  * one cluster is created, even if the command runs again or on several nodes at once.
  *
- * @param tokensAbove the highest token that may have been used before all data was lost
  * @returns the exit code
  */
 export async function initCluster(
-  tokensAbove: string | undefined,
+  { tokensAbove, startOver }: InitFlags,
   options: CallOptions,
 ): Promise<number> {
   if (tokensAbove?.toLowerCase() === 'now') {
@@ -25,6 +30,7 @@ export async function initCluster(
     'FENCEPOST',
     'INIT',
     ...(tokensAbove === undefined ? [] : ['TOKENS-ABOVE', tokensAbove]),
+    ...(startOver ? ['START-OVER'] : []),
   ];
   const deadlineMs = performance.now() + options.timeoutMs;
   let hasWaited = false;
@@ -47,6 +53,10 @@ export async function initCluster(
       return answer.exitCode;
     }
     hasWaited ||= reason.startsWith('TRYAGAIN ');
+    // Each machine that has held a cluster needs the permission.
+    const tell = (node: ServerAddress): Promise<unknown> =>
+      sendCommand(request, { ...options, nodes: [node], writeError: () => {} });
+    if (startOver) await Promise.all(options.nodes.map(tell));
     await sleep(initPollMs);
   }
 }

@@ -17,7 +17,9 @@ import { download, pieceMsDefault, saveBackup } from './backup.ts';
 /** Most of the listed machines are expected to be silent. */
 const connectMsDefault = 10_000;
 
-/** `fencepost backup FILE --from-survivors`: saves the most recent data, even without a majority. */
+/**
+ * `fencepost backup FILE --from-survivors`: saves the most recent data, even without a majority.
+ */
 export async function backUpSurvivors(
   file: string,
   options: ClientOptions,
@@ -36,7 +38,7 @@ export async function backUpSurvivors(
   const leftOut = results.filter((result) => 'reason' in result);
   for (const { address, reason } of leftOut) writeError(`no data from ${address}: ${reason}`);
   if (survivors.length === 0) {
-    const advice = 'start the surviving nodes, or restore an earlier backup';
+    const advice = 'start the surviving nodes, or stop one and use --from-folder on its machine';
     throw new FencepostError('NO_REPLY', `no node has provided its data; ${advice}`);
   }
   const combination = combine(survivors);
@@ -87,6 +89,7 @@ function describe(survivors: readonly Survivor[], combination: Combination): str
   const time = new Date(createdAtMs).toISOString();
   return [
     ...lines,
-    `Locks and other changes that reached only the other nodes are missing, above all those after ${time}.`,
+    'Locks and other changes that reached only the other nodes are missing.',
+    `That includes every change after ${time}.`,
   ].join('\n');
 }

@@ -1,7 +1,8 @@
 import fs from 'node:fs';
 import { dirname, join } from 'node:path';
-import { FencepostError } from '../../base/errors.ts';
+import { FencepostError, messageOf } from '../../base/errors.ts';
 import { decodeSavedText, encodeSavedText } from '../../base/saved-text.ts';
+import { systemCode } from '../../store/platform.ts';
 import { replaceFile } from '../../store/replace-file.ts';
 
 /**
@@ -70,6 +71,25 @@ export class Draft {
 
   close(): void {
     fs.rmSync(this.scratch, { recursive: true, force: true });
+  }
+}
+
+/** Saves the draft if `change` succeeds. */
+export async function withDraft<Result>(
+  folder: string,
+  change: (draft: Draft) => Result | Promise<Result>,
+): Promise<Result> {
+  let draft: Draft | undefined;
+  try {
+    draft = new Draft(folder);
+    const result = await change(draft);
+    draft.save();
+    return result;
+  } catch (failure) {
+    if (failure instanceof FencepostError || systemCode(failure) === undefined) throw failure;
+    throw refusal(`can't update ${folder}: ${messageOf(failure)}`);
+  } finally {
+    draft?.close();
   }
 }
 

@@ -28,7 +28,7 @@ export function writeInstallers(draft: Draft, { members, httpPort, files }: Inst
     }
   }
   draft.create(archive, () => packProgram(draft));
-  const installer = fs.readFileSync(join(packageFolder, 'deploy/install.sh'));
+  const installer = readScript('install.sh');
   const httpOf = ({ host }: Member) => withPort(host, httpPort);
   for (const member of members) {
     const folder = folderOf(member);
@@ -48,18 +48,20 @@ export function writeInstallers(draft: Draft, { members, httpPort, files }: Inst
   }
 }
 
-/** Returns a chain of commands that stops at the first node that fails. */
-export function installCommands(members: readonly Member[]): string {
-  const lines = members.map((member) => {
+export function readScript(name: string): Buffer {
+  return fs.readFileSync(join(packageFolder, 'deploy', name));
+}
+
+export function installCommands(members: readonly Member[]): readonly string[] {
+  return members.map((member) => {
     const { host } = member;
     const folder = folderOf(member);
     const home = shellWord(isIPv6(host) ? `[${host}]:` : `${host}:`);
-    return `  scp -rp ${folder} ${home} && ssh -t ${host} sudo sh ${folder}/install.sh`;
+    return `scp -rp ${folder} ${home} && ssh -t ${host} sudo sh ${folder}/install.sh`;
   });
-  return lines.join(' &&\n');
 }
 
-function folderOf({ id }: Member): string {
+export function folderOf({ id }: Member): string {
   return `node-${id}`;
 }
 

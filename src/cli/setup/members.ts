@@ -36,6 +36,7 @@ export function peersOf(members: readonly Member[]): string {
 export function chooseMembers(
   known: readonly Member[],
   args: readonly string[],
+  { isRestore = false } = {},
 ): readonly Member[] {
   if (known.length === 0 && ![1, 3, 5].includes(args.length)) {
     const example = 'as in "fencepost cluster setup 10.0.0.1 10.0.0.2 10.0.0.3"';
@@ -43,7 +44,7 @@ export function chooseMembers(
   }
   if (args.length === 0) return known;
   const present = `this folder has ${known.map(({ id, host }) => `${id}=${host}`).join(' ')}`;
-  if (args.length < known.length - 1) {
+  if (args.length < known.length - 1 && !isRestore) {
     throw refusal(`list every node, and remove only one at a time; ${present}`);
   }
   const given = args.map((argument) => {

@@ -1,3 +1,5 @@
+import { encodeText } from '../../base/lossless-text.ts';
+import { decodeSavedText } from '../../base/saved-text.ts';
 import { Config, readSettings } from '../../config/config.ts';
 import { rewriteConfig } from '../../config/config-file.ts';
 import { readSecretFile } from '../../config/secret-files.ts';
@@ -14,6 +16,8 @@ export const configFile = 'fencepost/fencepost.conf';
 
 export interface NodeSettings {
   readonly config: Config;
+  /** The settings that the file gives. */
+  readonly values: ReadonlyMap<string, string>;
   /** The files that a node needs: the configuration, and those in /etc/fencepost that it names. */
   readonly files: ReadonlySet<string>;
 }
@@ -36,8 +40,23 @@ export function readNodeSettings(draft: Draft): NodeSettings {
     }
   }
   readSecretFile(config.text('cluster-secret-file'), readFile);
-  return { config, files };
+  for (const [name, reason] of Object.entries(installerSettings)) {
+    if (!values.has(name) || (name === 'dir' && values.get(name) === dataFolder)) continue;
+    throw refusal(`'${name}' in ${configFile} would have no effect, so remove it: ${reason}`);
+  }
+  return { config, values, files };
 }
+
+const dataFolder = '/var/lib/fencepost';
+
+/** The unit and /etc/fencepost.env override these. */
+const installerSettings = {
+  dir: `the service uses ${dataFolder}, where you can mount another disk`,
+  bind: 'each node listens on its own address',
+  'peer-bind': 'each node listens on its own address',
+  'node-id': 'each node gets its own ID',
+  'member-file': 'the installer chooses that file',
+};
 
 export function writePeers(draft: Draft, members: readonly Member[]): void {
   draft.create(configFile, () => firstConfig);
@@ -54,6 +73,9 @@ export function writeClientSettings(
   draft.create('cluster.env', () => firstVariables(draft.folder));
   const variable = /^([ \t]*(?:export\s+)?FENCEPOST_NODES=)("[^"]*"|'[^']*'|[^\s;]*)/m;
   replaceList(draft, 'cluster.env', variable, shellWord(nodes));
+  // A shell would take a byte order mark or a carriage return for part of a word.
+  const { lines } = decodeSavedText(draft.read('cluster.env'), 'cluster.env');
+  draft.write('cluster.env', encodeText(lines.join('\n')));
   const targets = addresses(config.number('http-port')).map((address) => `'${address}'`);
   draft.create('prometheus-job.yml', () => firstJob);
   replaceList(draft, 'prometheus-job.yml', /^([ -]*targets: *)\[.*?\]/m, `[${targets.join(', ')}]`);
@@ -72,7 +94,7 @@ function replaceList(draft: Draft, name: string, pattern: RegExp, list: string):
 }
 
 /** Returns the name in the cluster's folder for a path on a node. */
-function findName(path: string): string | undefined {
+export function findName(path: string): string | undefined {
   return /^\/etc\/(fencepost\/\w[\w.-]*)$/.exec(path)?.[1];
 }
 

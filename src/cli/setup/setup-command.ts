@@ -1,12 +1,25 @@
 import type { Command } from 'commander';
+import { parseDuration } from '../duration.ts';
 
 export interface SetupFlags {
   readonly name?: readonly string[];
   readonly prefix?: string;
   readonly renew?: boolean;
+  readonly restore?: string;
+  /** In milliseconds. */
+  readonly wait?: number;
 }
 
-export function addSetup(cluster: Command): void {
+export interface ApplyFlags {
+  readonly addresses?: boolean;
+  readonly overwrite?: boolean;
+  /** In milliseconds. */
+  readonly wait?: number;
+  readonly user?: string;
+  readonly requirepassFile?: string;
+}
+
+export function addSetup(cluster: Command, exit: (code: number) => void): void {
   cluster
     .command('setup')
     .description("Write or update a cluster's files and installers in the current folder.")
@@ -18,8 +31,35 @@ export function addSetup(cluster: Command): void {
     )
     .option('--prefix <text>', 'restrict the new user `app` to locks with this prefix')
     .option('--renew', 'sign a new certificate, which is valid for a year')
+    .option(
+      '--restore <file>',
+      "print the commands that replace the cluster's data with this backup",
+    )
+    .option(
+      '--wait <duration>',
+      'with --restore, the longest TTL that your programs use',
+      parseDuration,
+    )
     .action(async (addresses: readonly string[], flags: SetupFlags) => {
       const { setUp } = await import('./setup.ts');
       process.stdout.write(await setUp(process.cwd(), addresses, flags));
+    });
+  cluster
+    .command('apply')
+    .description(
+      "Apply the current folder's users and nodes, and check that the cluster matches it.",
+    )
+    .option('--addresses', 'only tell a working cluster the new addresses of its nodes')
+    .option('--overwrite', "also undo changes of users and nodes that this folder hasn't made")
+    .option(
+      '--wait <duration>',
+      'how long the cluster may take to match (default: 30s)',
+      parseDuration,
+    )
+    .option('--user <name>', 'the user for --requirepass-file (default: admin)')
+    .option('--requirepass-file <file>', "a password to try in addition to the folder's")
+    .action(async (flags: ApplyFlags) => {
+      const { applyFolder } = await import('./apply.ts');
+      exit(await applyFolder(process.cwd(), flags));
     });
 }

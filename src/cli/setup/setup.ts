@@ -1,10 +1,15 @@
-import { FencepostError, messageOf } from '../../base/errors.ts';
-import { systemCode } from '../../store/platform.ts';
-import { writeError } from '../exit-codes.ts';
+import { lostMajorityAdvice, writeError } from '../exit-codes.ts';
 import { createAuthority, updateCertificate } from './certificates.ts';
-import { Draft, refusal } from './draft.ts';
-import { installCommands, writeInstallers } from './installers.ts';
+import { type Draft, withDraft } from './draft.ts';
+import { addToHistory, formerMembers, hasHistory, readHistory } from './history.ts';
+import { folderOf, installCommands, writeInstallers } from './installers.ts';
 import { chooseMembers, type Member, membersOf, parseHost, peersOf } from './members.ts';
+import {
+  findRestoreJob,
+  removeRestoreJob,
+  restoreCommand,
+  writeRestoreJob,
+} from './restore-job.ts';
 import { configFile, readNodeSettings, writeClientSettings, writePeers } from './settings.ts';
 import type { SetupFlags } from './setup-command.ts';
 import { tryCertificates } from './try-certificates.ts';
@@ -13,8 +18,10 @@ import {
   checkPrefix,
   createSecret,
   createUsersFile,
+  currentUsers,
+  findUsers,
   hashedFileOf,
-  readUsers,
+  installedUsers,
   usersFile,
 } from './users.ts';
 
@@ -30,18 +37,7 @@ export async function setUp(
   addresses: readonly string[],
   flags: SetupFlags,
 ): Promise<string> {
-  let draft: Draft | undefined;
-  try {
-    draft = new Draft(folder);
-    const report = await update(draft, addresses, flags);
-    draft.save();
-    return report;
-  } catch (failure) {
-    if (failure instanceof FencepostError || systemCode(failure) === undefined) throw failure;
-    throw refusal(`can't update ${folder}: ${messageOf(failure)}`);
-  } finally {
-    draft?.close();
-  }
+  return await withDraft(folder, (draft) => update(draft, addresses, flags));
 }
 
 async function update(
@@ -52,7 +48,8 @@ async function update(
   // A file that an existing cluster has lost must not silently get new secrets or default settings.
   const isNew = !draft.has(configFile) && !draft.has('cluster.env');
   const known = isNew ? [] : membersOf(readNodeSettings(draft).config.text('peers'));
-  const members = chooseMembers(known, addresses);
+  const members = chooseMembers(known, addresses, { isRestore: flags.restore !== undefined });
+  const job = await findRestoreJob(draft, flags);
   const hosts = [...members.map(({ host }) => host), ...(flags.name ?? []).map(parseHost)];
   if (flags.prefix !== undefined) checkPrefix(draft, flags.prefix);
   if (isNew) {
@@ -67,17 +64,33 @@ async function update(
   const { config, files: names } = readNodeSettings(draft);
   await tryCertificates(draft, config, members);
   const files = new Map([...names].map((name) => [name, draft.read(name)]));
-  if (files.has(usersFile)) files.set(usersFile, hashedFileOf(readUsers(draft, config)));
+  const users = findUsers(draft, config);
+  if (users !== undefined && files.has(usersFile)) files.set(usersFile, hashedFileOf(users));
   if (!isNew && !draft.has('prometheus-job.yml')) {
     writeError(`warning: ${usersFile} may be older than the cluster's users; ${byHandAdvice}`);
   }
+  // In a folder of 0.6.0, only the installers show the previous users.
+  if (!hasHistory(draft))
+    addToHistory(draft, {
+      users: known.flatMap((each) => installedUsers(draft, folderOf(each), config)),
+    });
+  const peers = [known, members].filter((each) => each.length > 0).map(peersOf);
+  addToHistory(draft, { ...currentUsers(draft, users), peers });
+  const former = formerMembers(readHistory(draft), members);
+  removeRestoreJob(draft);
   writeClientSettings(draft, members, config);
   writeInstallers(draft, { members, files, httpPort: config.number('http-port') });
-  return [
+  const report = [
     ...describeMembers(known, members),
     `The certificate is valid until ${expiry.toISOString().slice(0, 10)}.`,
-    nextSteps(known, members),
-  ].join('\n');
+  ];
+  if (job === undefined)
+    return [...report, isNew ? firstSteps(members) : changeSteps(members, former)].join('\n');
+  const lostHosts = [...new Set(former.map(({ host }) => host))].filter(
+    (host) => !members.some((each) => each.host === host),
+  );
+  writeRestoreJob(draft, job, { members, lostHosts, config });
+  return [...report, ...job.report, restoreSteps(lostHosts)].join('\n');
 }
 
 function describeMembers(known: readonly Member[], members: readonly Member[]): readonly string[] {
@@ -90,15 +103,39 @@ function describeMembers(known: readonly Member[], members: readonly Member[]): 
   return [...lines, ...removed.map(({ id, host }) => `node ${id}: removed (was ${host})`)];
 }
 
-function nextSteps(known: readonly Member[], members: readonly Member[]): string {
-  // The other nodes can't restart until a replacement is running.
-  const changed = members.filter((member) => !known.includes(member));
-  const commands = installCommands([...new Set([...changed, ...members])]);
-  const install = `\nInstall the files, one node after another:\n\n${commands}\n`;
-  const init = '  . ./cluster.env\n  fencepost cluster init\n';
-  if (known.length === 0) return `${install}\nThen create the cluster:\n\n${init}`;
-  if (peersOf(members) === peersOf(known)) return install;
-  const advice = 'change its members too, in the order that docs/operate/cluster.md gives';
-  const create = `If the cluster doesn't exist yet, create it:\n\n${init}`;
-  return `\nIf the cluster exists, ${advice}.\n${install}\n${create}`;
+const loadVariables = '. ./cluster.env';
+const apply = 'fencepost cluster apply';
+
+function firstSteps(members: readonly Member[]): string {
+  const install = step('Install the files, one node after another', installCommands(members));
+  return install + step('Then create the cluster', [loadVariables, 'fencepost cluster init']);
+}
+
+function changeSteps(members: readonly Member[], former: readonly Member[]): string {
+  const moved = members.filter(({ id }) => former.some((each) => each.id === id));
+  const commands = [
+    // The cluster only changes the address of a node that isn't running.
+    ...(moved.length > 0 ? [`${apply} --addresses`] : []),
+    // The other nodes can't restart until a replacement is running.
+    ...installCommands([...new Set([...moved, ...members])]),
+    `${loadVariables} && ${apply}`,
+  ];
+  const warning =
+    moved.length * 2 >= members.length
+      ? `\nThese commands keep each machine's data; ${lostMajorityAdvice}.\n`
+      : '';
+  const ifDown = `\nIf a machine is down, "${apply}" alone still changes the users.\n`;
+  return warning + step('Install the files, and update the cluster', commands) + ifDown;
+}
+
+function restoreSteps(lostHosts: readonly string[]): string {
+  const risk = 'must never start again, because the old cluster could then grant the same locks';
+  const warning = lostHosts.length > 0 ? `The nodes at ${lostHosts.join(', ')} ${risk}.\n` : '';
+  const title = 'Restore the cluster. After an interruption, repeat the same commands';
+  return warning + step(title, [restoreCommand, `${loadVariables} && ${apply}`]);
+}
+
+/** Returns a chain of commands that stops at the first failure. */
+function step(title: string, commands: readonly string[]): string {
+  return `\n${title}:\n\n  ${commands.join(' &&\n  ')}\n`;
 }

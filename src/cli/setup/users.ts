@@ -5,6 +5,8 @@ import { Config } from '../../config/config.ts';
 import { readPasswordFile } from '../../config/secret-files.ts';
 import { createUsers } from '../../server/users.ts';
 import { type Draft, refusal } from './draft.ts';
+import type { History } from './history.ts';
+import { findName } from './settings.ts';
 
 /* The users. Once their file exists, only the operator changes it. */
 
@@ -34,7 +36,8 @@ export function createUsersFile(draft: Draft, prefix: string | undefined): void 
       if (/\s/.test(password)) throw refusal(`${name}.password must not contain spaces`);
       return `user ${name} on >${password} ${rules}\n`;
     });
-    const hint = '# To apply a change, see docs/operate/users.md#change-the-users\n';
+    const hint =
+      '# After a change, run "fencepost cluster setup" and the commands that it prints.\n';
     return `${hint}user default off\n${lines.join('')}`;
   });
 }
@@ -49,14 +52,35 @@ export function checkPrefix(draft: Draft, prefix: string): void {
   }
 }
 
-/** Reads the file as a node would. */
-export function readUsers(draft: Draft, config: Config): Users {
-  const users = createUsers(new Config(new Map([['aclfile', draft.pathOf(usersFile)]])));
-  if (users.areOpen && config.text('requirepass') === '') {
-    throw refusal(`${usersFile} admits clients without a password; add "user default off"`);
+/** Reads the users file as a node would. Returns undefined if the folder has none. */
+export function findUsers(draft: Draft, config: Config): Users | undefined {
+  const name = findName(config.text('aclfile'));
+  if (name === undefined) return undefined;
+  draft.read(name);
+  const users = usersIn(draft.pathOf(name), config);
+  if (users.areOpen) {
+    throw refusal(`${name} admits clients without a password; add "user default off"`);
   }
   checkPasswordFiles(draft, users);
   return users;
+}
+
+function usersIn(aclfile: string, config: Config): Users {
+  const settings = { aclfile, requirepass: config.text('requirepass') };
+  return createUsers(new Config(new Map(Object.entries(settings))));
+}
+
+/** Returns the version of the users that an earlier run has put into a node's installer. */
+export function installedUsers(draft: Draft, nodeFolder: string, config: Config): History['users'] {
+  const name = `${nodeFolder}/${usersFile}`;
+  return draft.has(name) ? [[...describeUsers(usersIn(draft.pathOf(name), config).all)]] : [];
+}
+
+export function currentUsers(draft: Draft, users: Users | undefined): Omit<History, 'peers'> {
+  return {
+    users: users === undefined ? [] : [[...describeUsers(users.all)]],
+    adminPasswords: draft.has('admin.password') ? [passwordOf(draft, 'admin')] : [],
+  };
 }
 
 /** Returns the file for the nodes, which has only the hashes of the passwords. */
@@ -70,7 +94,7 @@ function checkPasswordFiles(draft: Draft, users: Users): void {
     if (!draft.has(`${name}.password`) || users.find(name)?.user.isOn === false) continue;
     if (users.logIn(name, byteStringOfText(passwordOf(draft, name))) !== undefined) continue;
     const problem = `${usersFile} lacks the password in ${name}.password`;
-    throw refusal(`${problem}; correct the outdated file, and ${byHandAdvice}`);
+    throw refusal(`${problem}; put the same password into both files`);
   }
 }
 

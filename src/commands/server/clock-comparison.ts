@@ -23,7 +23,7 @@ export function compareClocks(nodes: readonly ClusterNode[]): ClockComparison {
     const distance = `${formatDuration(Math.abs(aheadMs))} ${aheadMs > 0 ? 'ahead of' : 'behind'}`;
     return `the clock of node ${nodeId} is ${distance} the time on ${nameNodes(agreeingIds)}`;
   });
-  const advice = 'see docs/operate/backup.md#if-a-clock-differs';
+  const advice = 'see docs/operate/token-safety.md#if-a-clock-differs';
   if (agreeingIds.length > differing.length) {
     const warning = [...facts, advice].join('; ');
     return { trustedIds: agreeingIds, suspectIds: idsOf(differing), warning };
@@ -44,7 +44,7 @@ export function findPeerTokenWarning(
   const result = '--tokens-above now gives no protection';
   // After a grant by a leader with a fast clock, the warnings come from the correct nodes.
   if (compareClocks(nodes).trustedIds.some((id) => ids.includes(id))) {
-    const advice = 'see docs/operate/backup.md#if-the-protection-is-off';
+    const advice = 'see docs/operate/token-safety.md#if-the-protection-is-off';
     const cause = 'tokens are ahead of the time on most nodes';
     return `${cause}, so ${result} against a loss of data; ${advice}`;
   }

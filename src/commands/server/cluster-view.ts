@@ -131,7 +131,7 @@ export interface ClusterView {
 /** A request that concerns all nodes, such as those of FENCEPOST. */
 export type AdminRequest =
   | { readonly kind: 'status'; readonly usesTls: boolean }
-  | { readonly kind: 'init'; readonly tokensAbove: number }
+  | { readonly kind: 'init'; readonly tokensAbove: number; readonly startsOver: boolean }
   /** Passes shared settings that CONFIG SET has changed on to the other nodes. */
   | {
       readonly kind: 'configure';

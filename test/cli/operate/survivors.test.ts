@@ -6,7 +6,10 @@ import { NodeGroup } from '../../harness/node-group.ts';
 import { runMain } from '../../harness/run-main.ts';
 import { startServer } from '../../harness/server-process.ts';
 
-test('a restarted survivor provides the locks that it has never applied', {
+const names = Array.from({ length: 40 }, (_, at) => `lock:${at}`);
+const owner = 'x'.repeat(20_000);
+
+test('a running or stopped survivor provides every lock that it has stored', {
   tags: 'nightly',
 }, async () => {
   const group = await NodeGroup.start({ partitionCount: 2 });
@@ -18,27 +21,31 @@ test('a restarted survivor provides the locks that it has never applied', {
 
   // Node 3 must now store every grant.
   await group.end(1, 'SIGKILL');
-  const names = Array.from({ length: 40 }, (_, at) => `lock:${at}`);
-  const owner = 'x'.repeat(20_000);
   for (const name of names) await group.ask(2, 'SET', name, owner, 'NX', 'EX', '600');
   const token = Number(await group.ask(2, 'KLOCK', 'longest', 'worker', '5400000'));
-  for (const id of [2, 3]) await group.end(id, 'SIGKILL');
-  expect(await backUp('--from-survivors')).toMatchObject({ code: 69 });
-  group.launch(3);
+  await group.end(2, 'SIGKILL');
   await expect.poll(async () => (await backUp()).stderr).toMatch(/CLUSTERDOWN.*--from-survivors/);
   const { stdout, stderr } = await backUp('--from-survivors');
   expect(stdout).toMatch(/, used\n.* are missing/);
   expect(stderr.match(/no data from .*ECONNREFUSED/g)).toHaveLength(2);
+  await expectLocks(file, token);
+  await group.end(3, 'SIGKILL');
+  expect(await backUp('--from-survivors')).toMatchObject({ code: 69 });
+  await runMain(['backup', `${file}-2`, '--from-folder', group.place(3).folder]);
+  await expectLocks(`${file}-2`, token);
+});
+
+async function expectLocks(file: string, token: number) {
   const check = JSON.parse((await runMain(['backup', '--check', file, '--json'])).stdout);
   expect(check.suggestedWaitSeconds).toBe(5400);
 
-  const dataFolder = join(group.folder, 'restored');
+  const dataFolder = `${file}.restored`;
   const restored = await runMain(['restore', file, '--data', dataFolder, '--wait', '1s']);
   expect(restored.stdout).toMatch(/^waiting .* 1s left\nrestored .*\n$/);
   const server = await startServer({ dataFolder });
-  onTestFinished(() => server.stop());
+  onTestFinished(async () => void (await server.stop()));
   const client = await Connection.open(server.port);
   for (const name of names) expect(await client.send('GET', name)).toBe(owner);
   expect(await client.send('KLOCK', 'longest', 'worker', '1000')).toBeGreaterThan(token);
   expect(fs.statSync(file).mode & 0o077).toBe(0);
-});
+}

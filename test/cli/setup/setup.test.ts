@@ -59,9 +59,11 @@ test('a new address changes only the lists and the certificate, and keeps edits'
   const before = contents();
   const report = await setUp(folder, addresses.with(1, '10.0.0.9'), {});
   expect(report).toContain('node 2: 10.0.0.9 (was 10.0.0.2)');
-  expect(printedCommands(report)).toMatch(/^scp -rp node-2 10.0.0.9:/);
+  expect(printedCommands(report)).toMatch(/^.* apply --addresses &&\nscp -rp node-2 10.0.0.9:/);
+  expect(await setUp(folder, [], {})).toContain(report.slice(report.indexOf('Install')));
+  before.set('cluster.env', before.get('cluster.env')?.replaceAll('\r', '') ?? '');
   for (const [name, text] of contents()) {
-    if (name.endsWith('node.crt') || name.startsWith('node-')) continue;
+    if (/node.crt$|^node-|^history/.test(name)) continue;
     expect(text, name).toBe(before.get(name)?.replace('10.0.0.2', '10.0.0.9'));
   }
   expect(read('node-3/fencepost/fencepost.conf')).toBe(read('fencepost/fencepost.conf'));
@@ -95,6 +97,7 @@ test.for([
   ['fencepost/users.acl', undefined, 'is missing'],
   ['fencepost/node.crt', '', 'no certificate'],
   ['app.password', 'another', 'lacks the password in app.password'],
+  ['history.json', '{}', 'is damaged'],
   ['ca.key', undefined, 'needs ca.key'],
 ] as const)('nothing changes if %s is %j', async ([name, text, message]) => {
   if (text === undefined) fs.rmSync(join(folder, name));
@@ -102,6 +105,20 @@ test.for([
   const before = contents();
   await expect(setUp(folder, [...addresses, '10.0.0.4'], {})).rejects.toThrow(message);
   expect(contents()).toEqual(before);
+});
+
+test.for(['dir /var/ssd', 'BIND 0.0.0.0', 'peer-bind ::', 'node-id 2', 'member-file /m'])(
+  '%s is refused, because the installer would override it',
+  async (line) => {
+    write('fencepost/fencepost.conf', `${read('fencepost/fencepost.conf')}${line}\n`);
+    await expect(setUp(folder, [], {})).rejects.toThrow('would have no effect');
+  },
+);
+
+test('the loss of two machines leads to a recovery, not to a new cluster', async () => {
+  const report = await setUp(folder, ['10.0.0.1', '10.0.0.8', '10.0.0.9'], {});
+  expect(report).toContain('--from-survivors');
+  expect(report).not.toContain('init');
 });
 
 test('a prefix can neither add rules nor change an existing user', async () => {

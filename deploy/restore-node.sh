@@ -1,0 +1,64 @@
+#!/bin/sh
+# One step of restore.sh on one machine. Don't run it yourself: the steps need that script's order.
+set -efu
+umask 077
+cd "$(dirname "$0")"
+# Sets id, and on the first node also wait and aclfile.
+. ./node.env
+
+data=/var/lib/fencepost
+
+main() {
+  case $* in
+    check) check ;;
+    empty) empty ;;
+    restore) restore ;;
+    *) say 'run the commands that "fencepost cluster setup --restore" prints' >&2; exit 64 ;;
+  esac
+}
+
+# A trial also shows that the disk has room, and that the clock is plausible.
+check() {
+  sh install.sh --check
+  sh install.sh --no-start
+  [ -n "${wait:-}" ] || return 0
+  rm -rf $data.trial
+  restore_to $data.trial --wait 0 > /dev/null
+  rm -r $data.trial
+  say 'the backup can be restored'
+}
+
+# The folder itself stays, because it may be a mount point or a link.
+empty() {
+  systemctl disable --now --quiet fencepost
+  mkdir -p $data $data-machine
+  touch $data-machine/member
+  [ -n "$(contents)" ] || { say 'stopped, and has no data'; return; }
+  aside=$data.old number=1
+  while [ -e $aside ]; do number=$((number + 1)); aside=$data.old-$number; done
+  # Hard links need no space, but can't lead to another file system.
+  copy_data -al 2> /dev/null || copy_data -a
+  mv $data.incomplete $aside
+  sync
+  contents -exec rm -r {} +
+  sync
+  say "stopped; its data is now in $aside"
+}
+
+restore() {
+  restore_to $data --wait "$wait"
+  chown -R fencepost: $data/
+  rm restore.backup
+  sync
+}
+
+restore_to() {
+  /usr/bin/node /opt/fencepost/bin/fencepost.js restore restore.backup --node-id "$id" \
+    --config /etc/fencepost/fencepost.conf ${aclfile:+--aclfile "$aclfile"} --data "$@"
+}
+
+copy_data() { rm -rf $data.incomplete && cp "$1" $data/. $data.incomplete; }
+contents() { find $data/ -mindepth 1 -maxdepth 1 ! -name lost+found "$@"; }
+say() { echo "node $id: $*"; }
+
+main "$@"

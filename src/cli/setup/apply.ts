@@ -1,0 +1,147 @@
+import { setTimeout as sleep } from 'node:timers/promises';
+import { messageOf } from '../../base/errors.ts';
+import { limits } from '../../base/limits.ts';
+import { exitCodes, lostMajorityAdvice, writeError } from '../exit-codes.ts';
+import { type Change, memberChanges, nodeDifferences, userChanges } from './differences.ts';
+import { refusal, withDraft } from './draft.ts';
+import { type History, replaceInHistory } from './history.ts';
+import type { ApplyFlags } from './setup-command.ts';
+import { type NodeReport, type NodeView, survey, withNode } from './survey.ts';
+import { readTarget, type Target } from './target.ts';
+
+/*
+ * `fencepost cluster apply` finishes what the installers can't do on one machine: the cluster
+ * itself stores its users and members. Each round asks all nodes, and makes the changes that are
+ * possible. The command only succeeds after a round that finds no difference.
+ */
+
+const waitMsDefault = 30_000;
+const roundMs = 500;
+
+interface Round {
+  readonly differences: readonly string[];
+  /** `stuck` if waiting can't remove the differences. */
+  readonly progress: 'changed' | 'waiting' | 'stuck';
+}
+
+/** @returns the exit code */
+export async function applyFolder(folder: string, flags: ApplyFlags): Promise<number> {
+  const { wait: waitMs = waitMsDefault } = flags;
+  const application = new Application(
+    folder,
+    await withDraft(folder, (draft) => readTarget(draft, flags)),
+    flags,
+  );
+  for (let endMs = performance.now() + waitMs; ; await sleep(roundMs)) {
+    const { differences, progress } = await application.runRound();
+    if (progress === 'changed') endMs = performance.now() + waitMs;
+    else if (differences.length === 0) break;
+    else if (progress === 'stuck' || performance.now() >= endMs) {
+      for (const line of new Set(differences)) writeError(line);
+      writeError("the cluster doesn't match this folder");
+      return exitCodes.failed;
+    }
+  }
+  if (!flags.addresses) process.stdout.write('the cluster is ok, and matches this folder\n');
+  return exitCodes.done;
+}
+
+class Application {
+  readonly #folder: string;
+  readonly #target: Target;
+  readonly #flags: ApplyFlags;
+  /** No change is made twice, because two folders could otherwise undo each other's forever. */
+  readonly #made = new Set<string>();
+
+  constructor(folder: string, target: Target, flags: ApplyFlags) {
+    this.#folder = folder;
+    this.#target = target;
+    this.#flags = flags;
+  }
+
+  async runRound(): Promise<Round> {
+    const target = this.#target;
+    const { addresses, overwrite } = this.#flags;
+    const views = await survey(target);
+    const reports = views.filter((view) => view.kind === 'report');
+    refuseSeveralClusters(reports);
+    const others = addresses ? [] : views.flatMap((view) => nodeDifferences(target, view));
+    const node = reports.find(({ users }) => users !== undefined);
+    if (node?.users === undefined)
+      return addresses ? { differences: [], progress: 'stuck' } : withoutLeader(views, others);
+
+    const ofUsers = userChanges(target, node.users);
+    const ofMembers = memberChanges(target, node.status);
+    const { peers, ...users } = target.current;
+    await this.#forget({
+      ...(ofUsers.length === 0 && users),
+      ...(ofMembers.length === 0 && { peers }),
+    });
+    const changes = [...ofUsers, ...ofMembers].filter(({ kind }) => !addresses || kind === 'move');
+    const differences: string[] = [];
+    const madeCount = this.#made.size;
+    for (const change of changes) {
+      const obstacle =
+        this.#findObstacle(change, ofMembers, reports) ?? (await this.#make(change, node));
+      if (obstacle !== undefined) differences.push(`can't ${change.summary}: ${obstacle}`);
+    }
+    if (this.#made.size > madeCount) return { differences, progress: 'changed' };
+    const isStuck = !overwrite && changes.some(({ isForeign }) => isForeign);
+    return { differences: [...differences, ...others], progress: isStuck ? 'stuck' : 'waiting' };
+  }
+
+  #findObstacle(
+    { kind, summary, command, isForeign }: Change,
+    ofMembers: readonly Change[],
+    reports: readonly NodeReport[],
+  ): string | undefined {
+    if (isForeign && !this.#flags.overwrite) return foreignAdvice;
+    if (this.#made.has(summary)) return 'the change has not lasted';
+    const isRunning = reports.some(({ status }) => status.node === command[2]);
+    if ((kind === 'add' || kind === 'promote') && !isRunning)
+      return "that node isn't ready to join";
+    const isComplete =
+      reports.length === this.#target.members.length &&
+      ofMembers.every((each) => each.kind === 'remove');
+    return kind === 'remove' && !isComplete
+      ? 'all remaining nodes must be running voters first'
+      : undefined;
+  }
+
+  /** @returns the error, if the change fails */
+  async #make({ summary, command }: Change, { member }: NodeReport): Promise<string | undefined> {
+    try {
+      const timeoutMs = 1.5 * limits.clusterChangeMs;
+      await withNode(this.#target, { member, timeoutMs }, (connection) => connection.send(command));
+    } catch (failure) {
+      return messageOf(failure);
+    }
+    this.#made.add(summary);
+    process.stdout.write(`${summary}: done\n`);
+    return undefined;
+  }
+
+  /** Drops the versions that the cluster has left behind. */
+  async #forget(current: Partial<History>): Promise<void> {
+    await withDraft(this.#folder, (draft) => replaceInHistory(draft, current));
+  }
+}
+
+const foreignAdvice =
+  "that would undo a change that didn't come from this folder. Make it in the folder too, " +
+  'or discard it with "fencepost cluster apply --overwrite"';
+
+function refuseSeveralClusters(reports: readonly NodeReport[]): void {
+  if (new Set(reports.map(({ status }) => status.cluster)).size <= 1) return;
+  const ids = reports.map(({ member, status }) => `${member.host} has ${status.cluster}`);
+  throw refusal(`the nodes belong to different clusters: ${ids.join(', ')}`);
+}
+
+function withoutLeader(views: readonly NodeView[], differences: readonly string[]): Round {
+  if (views.every(({ kind }) => kind === 'no-cluster')) return { differences, progress: 'stuck' };
+  const advice = views.some(({ kind }) => kind === 'report') ? [lostMajorityAdvice] : [];
+  return {
+    differences: [...differences, "can't check or change the users and nodes", ...advice],
+    progress: 'waiting',
+  };
+}

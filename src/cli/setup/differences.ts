@@ -1,0 +1,132 @@
+import { decodeText } from '../../base/lossless-text.ts';
+import type { ClusterStatus } from '../../client/cluster-status.ts';
+import { quoted } from '../../client/errors.ts';
+import { fencepostVersion } from '../../telemetry/version.ts';
+import { membersOf } from './members.ts';
+import type { NodeView } from './survey.ts';
+import type { Target } from './target.ts';
+
+/* Compares a cluster with its folder. */
+
+/** A difference that one command removes. */
+export interface Change {
+  readonly kind: 'user' | 'move' | 'add' | 'promote' | 'remove';
+  /** Such as `add user 'app'`. It contains no password. */
+  readonly summary: string;
+  readonly command: readonly string[];
+  /** Whether no version of the folder explains the cluster's state; see `history.ts`. */
+  readonly isForeign: boolean;
+}
+
+/** @param listed the lines of ACL LIST */
+export function userChanges(
+  { current, history, userRules }: Target,
+  listed: readonly string[],
+): readonly Change[] {
+  if (current.users[0] === undefined) return [];
+  const wanted = rulesByName(current.users[0]);
+  const actual = rulesByName(listed);
+  const versions = history.users.map(rulesByName);
+  const rules = rulesByName(userRules);
+  const names = [...new Set([...wanted.keys(), ...actual.keys()])];
+  // A change of the logged-in user may take away the right to make further ones.
+  const order = (name: string): number => ['admin', 'default'].indexOf(name);
+  return names
+    .filter((name) => wanted.get(name) !== actual.get(name))
+    .sort((one, other) => order(one) - order(other))
+    .map((name) => {
+      const words = rules.get(name)?.split(' ');
+      const verb = actual.has(name) ? 'change' : 'add';
+      return {
+        kind: 'user',
+        summary: `${words ? verb : 'delete'} user ${quoted(name)}`,
+        command: words ? ['ACL', 'SETUSER', name, 'reset', ...words] : ['ACL', 'DELUSER', name],
+        isForeign: versions.every((version) => version.get(name) !== actual.get(name)),
+      };
+    });
+}
+
+/** Sorts the passwords, whose order has no meaning. */
+function rulesByName(lines: readonly string[]): ReadonlyMap<string, string> {
+  const isHash = (word: string): boolean => word.startsWith('#');
+  return new Map(
+    lines.map((line) => {
+      const [, name = '', ...words] = decodeText(line).split(' ');
+      return [
+        name,
+        [...words.filter(isHash).sort(), ...words.filter((word) => !isHash(word))].join(' '),
+      ];
+    }),
+  );
+}
+
+/** Returns the changes in a safe order: a node leaves only after the new ones vote. */
+export function memberChanges(
+  { members, history }: Target,
+  { nodes }: ClusterStatus,
+): readonly Change[] {
+  const versions = history.peers.map(membersOf);
+  const hasHad = (id: number, address: string | undefined): boolean =>
+    versions.some((version) => version.find((each) => each.id === id)?.peerAddress === address);
+  const changes: Change[] = [];
+  const add = (
+    kind: Change['kind'],
+    summary: string,
+    isForeign: boolean,
+    ...words: string[]
+  ): void => {
+    changes.push({ kind, summary, isForeign, command: ['FENCEPOST', ...words] });
+  };
+  for (const { id, peerAddress } of members) {
+    const node = nodes.find((each) => Number(each.id) === id && each.wanted !== 'removed');
+    const isForeign = !hasHad(id, node?.peer);
+    if (node === undefined) {
+      add('add', `add node ${id} at ${peerAddress}`, isForeign, 'ADD', `${id}`, peerAddress);
+    } else if (node.peer !== peerAddress) {
+      add(
+        'move',
+        `move node ${id} from ${node.peer} to ${peerAddress}`,
+        isForeign,
+        'ADD',
+        `${id}`,
+        peerAddress,
+      );
+    } else if ((node.wanted ?? node.role) === 'learner') {
+      add('promote', `make node ${id} a voter`, !hasHad(id, undefined), 'PROMOTE', `${id}`);
+    }
+  }
+  for (const { id = '', peer } of nodes) {
+    if (members.some((member) => member.id === Number(id))) continue;
+    add('remove', `remove node ${id} at ${peer}`, !hasHad(Number(id), peer), 'REMOVE', id);
+  }
+  return changes;
+}
+
+const installAdvice = 'run "fencepost cluster setup" and the commands that it prints';
+
+/** Returns the differences that only an installer, the operator or time can remove. */
+export function nodeDifferences(target: Target, view: NodeView): readonly string[] {
+  const { id, host } = view.member;
+  if (view.kind !== 'report') return [`node ${id} at ${host}: ${view.reason}`];
+  const { status, settings, fingerprint } = view;
+  const differences = [status.usersWarning ?? []].flat();
+  if (status.state !== 'ok') differences.push(`the cluster's state is: ${status.state}`);
+  const { version = fencepostVersion } = status.nodes.find((node) => node.id === status.node) ?? {};
+  if (version !== fencepostVersion) {
+    differences.push(`node ${id} runs ${version}, not ${fencepostVersion}; ${installAdvice}`);
+  } else if (target.fingerprint !== undefined && fingerprint !== target.fingerprint) {
+    differences.push(`node ${id} doesn't report the folder's certificates; ${installAdvice}`);
+  }
+  for (const [name, wanted] of target.settings) {
+    const actual = String(settings.get(name));
+    if (actual === wanted) continue;
+    const values =
+      name === 'requirepass'
+        ? 'another requirepass'
+        : `${name} ${quoted(actual)}, not ${quoted(wanted)}`;
+    const causes =
+      'if its installer has run, undo the CONFIG SET, or check its /etc/fencepost.env and its log';
+    differences.push(`node ${id} has ${values}; ${causes}`);
+  }
+  return differences;
+}

@@ -1,0 +1,98 @@
+import { messageOf } from '../../base/errors.ts';
+import { type ClusterStatus, clusterStatusOf, readPairs } from '../../client/cluster-status.ts';
+import { Connection } from '../../client/connection.ts';
+import { ClusterDownError, ReplyError } from '../../client/errors.ts';
+import { closeAfter } from '../choose-node.ts';
+import { loginCommands } from '../send-command.ts';
+import { type Member, withPort } from './members.ts';
+import type { Target } from './target.ts';
+
+/*
+ * Asks the folder's nodes for their state. It ignores the variables, which may name another
+ * cluster.
+ */
+
+export interface NodeReport {
+  readonly kind: 'report';
+  readonly member: Member;
+  readonly status: ClusterStatus;
+  readonly settings: ReadonlyMap<string, unknown>;
+  readonly fingerprint: string | undefined;
+  /** The lines of ACL LIST; undefined if a partition has no leader. */
+  readonly users: readonly string[] | undefined;
+}
+
+export interface NodeProblem {
+  readonly kind: 'failed' | 'no-cluster';
+  readonly member: Member;
+  readonly reason: string;
+}
+
+export type NodeView = NodeReport | NodeProblem;
+
+const surveyMs = 10_000;
+
+export function survey(target: Target): Promise<readonly NodeView[]> {
+  return Promise.all(
+    target.members.map((member) =>
+      withNode(target, { member, timeoutMs: surveyMs }, (connection) =>
+        viewOf(member, connection),
+      ).catch(
+        (failure: unknown): NodeProblem => ({ kind: 'failed', member, reason: messageOf(failure) }),
+      ),
+    ),
+  );
+}
+
+/** Runs commands with the first login that the node accepts. */
+export async function withNode<Result>(
+  { port, logins }: Target,
+  { member, timeoutMs }: { readonly member: Member; readonly timeoutMs: number },
+  use: (connection: Connection) => Promise<Result>,
+): Promise<Result> {
+  const tuning = { connectTimeout: 0, disableClientInfo: true };
+  const connection = new Connection(withPort(member.host, port), { tls: logins[0]?.tls }, tuning);
+  const timer = closeAfter(connection, timeoutMs);
+  try {
+    await connection.open();
+    let rejection = '';
+    for (const login of logins) {
+      try {
+        for (const words of loginCommands(login)) await connection.sendVerbatim(words, () => {});
+      } catch (failure) {
+        if (!(failure instanceof ReplyError)) throw failure;
+        rejection ||= failure.message;
+        continue;
+      }
+      return await use(connection);
+    }
+    throw new Error(`${rejection} ${loginAdvice}`);
+  } finally {
+    clearTimeout(timer);
+    connection.close();
+  }
+}
+
+const loginAdvice =
+  'Give the password that the cluster still has with --requirepass-file, or see ' +
+  'docs/operate/users.md#after-losing-the-administrators-password';
+
+async function viewOf(member: Member, connection: Connection): Promise<NodeView> {
+  let status: ClusterStatus;
+  try {
+    status = clusterStatusOf(await connection.send(['FENCEPOST', 'STATUS']));
+  } catch (failure) {
+    if (!(failure instanceof ClusterDownError)) throw failure;
+    return { kind: 'no-cluster', member, reason: failure.message };
+  }
+  if (status.node !== String(member.id)) throw new Error(`node ${status.node} is running there`);
+  const settings = new Map(readPairs(await connection.send(['CONFIG', 'GET', '*'])));
+  const [, fingerprint] =
+    /^tls_fingerprint:(\w+)/m.exec(String(await connection.send(['INFO']))) ?? [];
+  const hasLeaders = status.partitions.every(({ leader }) => leader !== '0');
+  const list = hasLeaders ? await connection.sendForBytes(['ACL', 'LIST']) : undefined;
+  const users = Array.isArray(list)
+    ? list.map((line: Buffer) => line.toString('latin1'))
+    : undefined;
+  return { kind: 'report', member, status, settings, fingerprint, users };
+}
