@@ -34,7 +34,8 @@ export class HttpServer extends Server {
       requestTimeout: limits.httpRequestMs,
       connectionsCheckingInterval: limits.httpHeadersMs / 2,
     });
-    this.#handle = getRequestListener(app.fetch);
+    // HAProxy's health checks use HTTP/1.0, which needs no `Host`. Browsers always send one.
+    this.#handle = getRequestListener(app.fetch, { hostname: 'localhost' });
     this.on('connection', (socket) => this.#add(socket));
     this.on('request', (request, response) => this.#receive(request, response));
     this.on('clientError', (failure, socket) => this.#refuse(failure, socket));

@@ -62,6 +62,15 @@ async function statusOf(path: string): Promise<string> {
   return String(response).slice('HTTP/1.1 '.length, 'HTTP/1.1 200'.length);
 }
 
+test.each([
+  ['1.0', 200],
+  ['1.1', 400],
+])('a health check in HTTP/%s without Host gets status %i', async (version, status) => {
+  const socket = await open();
+  socket.write(`GET /readyz HTTP/${version}\r\n\r\n`);
+  expect(String(await once(socket, 'data'))).toContain(`HTTP/1.1 ${status} `);
+});
+
 test('idle connections make room for health checks, the oldest first', async () => {
   const idle: Socket[] = [];
   for (let count = 0; count < 20; count += 1) idle.push(await open());
