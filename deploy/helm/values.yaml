@@ -1,9 +1,9 @@
 # docs/operate/kubernetes.md is the guide to this chart.
 
-# There is no published image, so build one with deploy/Dockerfile.
 image:
-  repository: fencepost
-  # If this is empty, Kubernetes uses `latest`. A number needs quotes, or --set-string.
+  # Required. There is no published image, so build one with deploy/Dockerfile.
+  repository: ''
+  # If this is empty, the tag is the chart's appVersion. A number needs quotes, or --set-string.
   tag: ''
   # If this is empty, Kubernetes chooses by the tag.
   pullPolicy: ''

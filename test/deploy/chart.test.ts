@@ -3,6 +3,7 @@ import { parseAllDocuments } from 'yaml';
 import { Config, readSettings, unknownVariables } from '../../src/config/config.ts';
 import { chosenSettings } from '../../src/config/config-table.ts';
 import { splitPatterns } from '../../src/config/key-patterns.ts';
+import { fencepostVersion } from '../../src/telemetry/version.ts';
 import { lacks } from '../harness/requirements.ts';
 import { helm } from './helm.ts';
 import { flagsOfChart } from './values-schema.ts';
@@ -101,6 +102,19 @@ describe.skipIf(lacks('helm'))('the chart', () => {
     expect(() => render(values)).toThrow(new RegExp(`schema.*${name}`, 's'));
   });
 
+  test('has no default image', () => {
+    expect(() => render({ image: {} })).toThrow('set image.repository');
+  });
+
+  test.each([
+    ['registry.example:5000/fencepost', `:${fencepostVersion}`],
+    ['registry.example/fencepost:mine', ''],
+    ['registry.example/fencepost@sha256:0123', ''],
+  ])('completes the image %s with "%s"', (repository, suffix) => {
+    const [{ spec }] = render({ image: { repository } })('StatefulSet');
+    expect(spec.template.spec.containers[0].image).toBe(repository + suffix);
+  });
+
   test('rejects a release name that no service can have', () => {
     expect(() => helm(['template', '1.locks'])).toThrow('choose another name');
   });
@@ -111,6 +125,14 @@ describe.skipIf(lacks('helm'))('with its options, the chart', () => {
     const values = { ...everything, existingSecret: 'mine' };
     expect(render(values)('Secret')).toEqual([]);
     expect(helm(['template', 'locks'], values)).toBe(helm(['template', 'locks'], values));
+  });
+
+  test('declares HTTPS to a mesh, and lets a pod with only IPv6 reach its own node', () => {
+    const all = render(everything);
+    expect(all('Service')[0].spec.ports[0]).toMatchObject({ name: 'http', appProtocol: 'https' });
+    expect(all('StatefulSet')[0].spec.template.spec.hostAliases).toEqual(
+      ['127.0.0.1', '::1'].map((ip) => ({ ip, hostnames: ['locks-fencepost.shop.svc'] })),
+    );
   });
 
   test('creates a cluster only in an installation that allows it', () => {

@@ -38,6 +38,7 @@ test.skipIf(lacks('helm'))('kubernetes.yaml has the services and nodes of the ch
     .replace(/\n+/g, '\n');
   const header = [
     '# A cluster of three nodes, for Kubernetes 1.28 or newer, generated from deploy/helm.',
+    '# There is no published image, so replace the one below with your own.',
     '# docs/operate/kubernetes.md shows how to create its secret and start it.',
   ];
   expectContent('../kubernetes.yaml', [...header, manifest].join('\n'));

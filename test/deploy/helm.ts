@@ -13,7 +13,7 @@ export function helm(args: readonly string[], values: object = {}): string {
   const { status, stdout, stderr } = spawnSync(
     'helm',
     [...args, chartFolder, '--kube-version', '1.28.0', '--values', '-'],
-    { input: JSON.stringify(values), encoding: 'utf8' },
+    { input: JSON.stringify({ image: { repository: 'fencepost' }, ...values }), encoding: 'utf8' },
   );
   if (status !== 0) throw new Error(stderr + stdout);
   return stdout;

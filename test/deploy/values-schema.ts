@@ -25,7 +25,7 @@ export function valuesSchema(): object {
   const settings = chosenSettings.filter(({ flag }) => !flagsOfChart.includes(flag));
   const values = {
     image: all({
-      repository: matching('^[a-z0-9][a-zA-Z0-9._:/@-]*$'),
+      repository: matching('^([a-z0-9][a-zA-Z0-9._:/@-]*)?$'),
       // YAML would change a tag such as 1.10 or 0123456 if it could be a number.
       tag: matching('^([a-zA-Z0-9._-]+(@sha256:[0-9a-f]+)?)?$'),
       pullPolicy: { enum: ['', 'Always', 'IfNotPresent', 'Never'] },

@@ -11,6 +11,25 @@
 {{ .Values.existingSecret | default (include "fencepost.name" .) }}
 {{- end }}
 
+{{/*
+The chart of 0.6.0 defaulted to the repository `fencepost`, and to no tag. A release that runs with
+one of those defaults keeps it, because its registry may have no other image.
+*/}}
+{{- define "fencepost.image" -}}
+{{- $set := lookup "apps/v1" "StatefulSet" .Release.Namespace (include "fencepost.name" .) }}
+{{- $current := "" }}
+{{- range dig "spec" "template" "spec" "containers" list $set }}
+  {{- if eq .name "fencepost" }}{{ $current = .image }}{{ end }}
+{{- end }}
+{{- $repository := .Values.image.repository | default (regexFind "^fencepost(:[^/]*)?$" $current | splitList ":" | first) }}
+{{- if not $repository }}
+  {{- fail (printf "set image.repository. There is no published image, so build one and push it with the tag %s, as docs/operate/kubernetes.md shows. In an upgrade, --reset-then-reuse-values keeps your earlier values" .Chart.AppVersion) }}
+{{- end }}
+{{- $isComplete := or (contains ":" (base $repository)) (eq $repository $current) }}
+{{- $tag := .Values.image.tag | default (ternary "" .Chart.AppVersion $isComplete) }}
+{{- printf "%s:%s" $repository $tag | trimSuffix ":" }}
+{{- end }}
+
 {{/* The value of --tls-cluster. Clients have the same choice as the nodes. */}}
 {{- define "fencepost.tlsMode" -}}
 {{ if not .Values.tls.secret }}no{{ else if .Values.tls.required }}yes{{ else }}optional{{ end }}
@@ -67,7 +86,7 @@ volumes:
 
 {{/* The fields that all containers share. It ends with the list of mounts. */}}
 {{- define "fencepost.container" -}}
-image: {{ printf "%s:%s" .Values.image.repository .Values.image.tag | trimSuffix ":" | toYaml }}
+image: {{ include "fencepost.image" . | toYaml }}
 {{- with .Values.image.pullPolicy }}
 imagePullPolicy: {{ . }}
 {{- end }}

@@ -12,8 +12,12 @@ empty cluster, which would grant the locks that workers still hold.
 {{- $record := lookup "v1" "ConfigMap" .Release.Namespace (print $name "-members") }}
 {{- /* An upgrade may have just added this chart to a release. Offline, `lookup` returns no list. */}}
 {{- $isUnfinished := and (hasKey $jobs "items") (not $set) (not $record) }}
+{{- /* Only the newest job counts, because Helm can leave that of a failed upgrade behind. */}}
+{{- $newest := "" }}
 {{- range $jobs.items }}
-  {{- if eq (dig "metadata" "labels" "fencepost/members-of" "" .) $name }}
+  {{- $isOurs := eq (dig "metadata" "labels" "fencepost/members-of" "" .) $name }}
+  {{- if and $isOurs (ge .metadata.creationTimestamp $newest) }}
+    {{- $newest = .metadata.creationTimestamp }}
     {{- $isUnfinished = not (dig "status" "succeeded" 0 .) }}
   {{- end }}
 {{- end }}
@@ -28,6 +32,32 @@ metadata:
   labels: { app: {{ $name }} }
   annotations: { helm.sh/hook: 'pre-install,pre-upgrade' }
 data: { creates: '{{ $creates }}' }
+{{- if and $creates $set }}
+---
+# Kubernetes updates one pod and waits until it is ready, which needs a majority. So the repair of
+# a failed installation must replace all pods at once. This hook has the name of the nodes'
+# StatefulSet, which makes Helm delete that one, and then create it again. The volumes remain.
+apiVersion: apps/v1
+kind: StatefulSet
+metadata:
+  name: {{ $name }}
+  annotations:
+    helm.sh/hook: pre-upgrade
+    helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded,hook-failed
+spec:
+  serviceName: {{ $name }}
+  replicas: 0
+  selector:
+    matchLabels: { app: {{ $name }} }
+  template:
+    metadata:
+      labels: { app: {{ $name }} }
+    spec:
+      containers:
+        - name: fencepost
+          {{- include "fencepost.client" . | nindent 10 }}
+      {{- include "fencepost.pod" . | nindent 6 }}
+{{- end }}
 {{- if or $creates $grows $isUnfinished }}
 {{- $pod := include "fencepost.membersPod" (dict "chart" . "creates" $creates) }}
 ---

@@ -63,6 +63,7 @@ spec:
       # In a pod, the `fencepost` command reaches its own node by a name in the certificate.
       hostAliases:
         - { ip: 127.0.0.1, hostnames: [{{ include "fencepost.host" . }}] }
+        - { ip: '::1', hostnames: [{{ include "fencepost.host" . }}] }
       {{- end }}
       containers:
         - name: fencepost

@@ -9,6 +9,11 @@
   {{- fail (printf "choose another name for the release: %s must start with a letter, contain no dot, and have at most 45 characters" $name) }}
 {{- end }}
 
+{{- /* Helm would start the nodes on a part of the data, or before the old leases have expired. */}}
+{{- if and (not (dig "spec" "replicas" 1 $set)) (lookup "v1" "Secret" $namespace (print $name ".restore")) }}
+  {{- fail "a restore has stopped the cluster, and isn't complete. If deploy/kubernetes-restore.sh is no longer running, run it again" }}
+{{- end }}
+
 {{- /* The volumes show how many nodes the cluster has, even after an uninstallation. */}}
 {{- $steps := "" }}
 {{- $count := 0 }}

@@ -14,7 +14,9 @@ spec:
   sessionAffinityConfig: { clientIP: { timeoutSeconds: 86400 } }
   ports:
     {{- range $port, $number := $ports }}
-    - { name: {{ $port }}, port: {{ $number }}, targetPort: {{ $port }} }
+    {{- /* Istio would conclude from the port's name that it carries plain HTTP. */}}
+    {{- $isHttps := and (eq $port "http") $.Values.tls.secret }}
+    - { name: {{ $port }}, port: {{ $number }}, targetPort: {{ $port }}{{ if $isHttps }}, appProtocol: https{{ end }} }
     {{- end }}
 {{- range $id := seq (int .Values.nodes) | splitList " " }}
 ---
