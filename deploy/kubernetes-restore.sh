@@ -5,14 +5,15 @@ set -eu
 usage() {
   cat >&2 <<END
 usage: sh $0 -w SECONDS [-n NAMESPACE] [-c CLAIM] STATEFULSET FILE
-  -w  the longest TTL of your locks; the restored cluster starts only after that time
+  -w  the longest TTL of your locks; the restored cluster starts only after that time.
+      Without -w, the script suggests a time from the backup, and changes nothing.
   -n  the namespace, if it isn't the current one
   -c  read FILE from this volume claim, instead of from this machine
 END
   exit 64
 }
 
-seconds='' namespace='' claim='' download=''
+seconds='' namespace='' claim=''
 while getopts w:n:c: option; do
   case $option in
     w) seconds=$OPTARG ;;
@@ -24,12 +25,18 @@ done
 shift $((OPTIND - 1))
 [ $# = 2 ] || usage
 name=$1 file=$2 pod=$1-restore
-case $seconds in '' | *[!0-9]*) usage ;; esac
+# Exists while a restore is incomplete, and holds the users. No release has a dot in its name.
+record=$name.restore
+case $seconds in *[!0-9]* | ??????????*) usage ;; esac
+# The shell would read 030 as an octal number.
+seconds=$(echo "$seconds" | sed 's/^0*\(.\)/\1/')
 case $name$claim in '' | *[!a-z0-9.-]*) usage ;; esac
 
 kube() { kubectl ${namespace:+"--namespace=$namespace"} "$@"; }
 field() { kube get statefulset "$name" --show-managed-fields -o "jsonpath=$1"; }
 delete_pod() { kube delete "pod/$pod" "pvc/$pod-data" --ignore-not-found --timeout 2m >/dev/null; }
+in_pod() { kube exec "$pod" -c fencepost -- "$@"; }
+upload() { kube exec -i "$pod" -c fencepost -- sh -c "cat > /upload/$1"; }
 fail() { printf '%s\n' "$1" >&2 && exit 1; }
 
 delete_claim() {
@@ -41,7 +48,7 @@ delete_claim() {
 start_pod() {
   delete_pod
   printf '{ "apiVersion": "v1", "kind": "Pod", "spec": %s }' "$spec" | kube patch --local -f - -o json -p "
-metadata: { name: $pod, labels: { apps.kubernetes.io/pod-index: '1' } }
+metadata: { name: $pod, labels: { apps.kubernetes.io/pod-index: '1', fencepost/client-of: $name } }
 spec:
   affinity: null
   topologySpreadConstraints: null
@@ -58,12 +65,76 @@ spec:
   kube wait --for condition=Ready "pod/$pod" --timeout 10m >/dev/null
 }
 
+# Ends the script unless the operator has stated the time to wait.
+check_wait() {
+  report=$(in_pod fencepost backup --check /upload/backup --json)
+  suggested=$(printf '%s\n' "$report" | sed -n 's/.*"suggestedWaitSeconds": *\([0-9a-z]*\).*/\1/p')
+  case $suggested in
+    '') echo 'The image is too old to suggest a time for -w.' ;;
+    null) echo 'The backup has no lease with a TTL, so it suggests no time for -w.' ;;
+    *) echo "The leases in the backup suggest -w $suggested. Later locks may have had a longer TTL." ;;
+  esac
+  [ -z "$seconds" ] || return 0
+  outcome='Nothing has changed. To restore, put -w and your longest TTL in seconds before the other arguments.'
+  exit 64
+}
+
+# Prints the nodes' users as an ACL file, or nothing if no node provides its data. ACL LIST needs
+# a majority, and its output would detach the password of `default` from the secret.
+read_users() {
+  # shellcheck disable=SC2016
+  in_pod sh -ec '
+    save() { fencepost backup /upload/current --node "$@" >/dev/null; }
+    if save "$1" 2>/upload/error; then origin="the cluster"
+    elif save "$1" --from-survivors 2>>/upload/error; then origin="the surviving nodes"
+    else cat /upload/error >&2; exit 0
+    fi
+    echo "# the users that $origin had on $(date -u)"
+    node --input-type=module -e "$2" /upload/current' sh "$hosts" '
+    import { describeUsers, userDb } from "./dist/commands/users/users.js";
+    import { readBackup } from "./dist/recovery/restore.js";
+    const [{ committed }] = (await readBackup(process.argv[1])).partitions;
+    const users = [...committed.list(userDb)].map(({ key, value }) => [key, JSON.parse(value)]);
+    process.stdout.write(describeUsers(new Map(users)).join("\n"), "latin1");'
+}
+
+# Writes the file $users, which stays empty if the users are unknown. The nodes come before the
+# record, because the cluster may have run since an interruption.
+choose_users() {
+  if [ "$replicas" != 0 ]; then
+    read_users >"$users"
+    ready=$(field '{.status.readyReplicas}')
+    [ -s "$users" ] || [ "${ready:-0}" = 0 ] ||
+      fail "The cluster is running, but its users can't be read. See docs/operate/kubernetes.md#restore-a-backup."
+  fi
+  [ -s "$users" ] || kube get secret "$record" --ignore-not-found \
+    -o 'go-template={{with .data.users}}{{base64decode .}}{{end}}' >"$users"
+  if [ -s "$users" ]; then
+    head -n 1 "$users" | sed 's/^# \(.*\)/Keeping \1./'
+  else
+    warning="WARNING: The current users are unknown, so the restore brings back the backup's users, including
+retired passwords. Afterwards, repeat every ACL SETUSER and ACL DELUSER since the backup."
+    printf '%s\n' "$warning" 'To cancel, press Ctrl-C.' >&2
+    count_down 15
+  fi
+}
+
 restore_in_pod() {
-  kube exec -i "$pod" -c fencepost -- sh -ec '
-    cd /upload
-    cat > backup
-    fencepost restore backup > report
-    head -n 1 report' <"$file"
+  if [ -s "$users" ]; then
+    upload users <"$users"
+    set -- --aclfile /upload/users
+  fi
+  in_pod fencepost restore /upload/backup "$@" >"$folder/report"
+}
+
+count_down() {
+  left=$1
+  while [ "$left" -gt 0 ]; do
+    echo "   $left s left"
+    step=$(((left - 1) % (left > 60 ? 60 : 10) + 1))
+    sleep "$step"
+    left=$((left - step))
+  done
 }
 
 # Helm 4 refuses to change a field that `kubectl scale` has set, until that is forgotten.
@@ -75,9 +146,9 @@ forget_scaling() {
 }
 
 finish() {
-  [ -z "$download" ] || rm -f "$download"
+  rm -rf "$folder"
   delete_pod || true
-  echo "$outcome" >&2
+  printf '%s\n' "$outcome" ${warning:+"$warning"} >&2
 }
 
 spec=$(field '{.spec.template.spec}')
@@ -86,6 +157,11 @@ peers=$(field '{.spec.template.spec.containers[*].env[?(@.name=="FENCEPOST_PEERS
 [ -n "$peers" ] || fail "$name is not a cluster of Fencepost"
 # The number of replicas is 0 after an interrupted run.
 count=$(($(echo "$peers" | tr , '\n' | wc -l)))
+replicas=$(field '{.spec.replicas}')
+namespace=$(field '{.metadata.namespace}')
+hosts=$(echo "$peers" | sed "s/[0-9]*=//g; s/:[0-9]*//g; s/[$](NAMESPACE)/$namespace/g")
+folder=$(mktemp -d)
+users=$folder/users warning=''
 outcome='The restore has failed. The cluster and its data are unchanged.'
 trap finish EXIT
 trap 'exit 1' HUP INT TERM
@@ -93,20 +169,32 @@ trap 'exit 1' HUP INT TERM
 if [ -n "$claim" ]; then
   kube get pvc "$claim" >/dev/null
   start_pod "persistentVolumeClaim: { claimName: '$claim' }"
-  download=$(mktemp)
-  kube exec "$pod" -c fencepost -- \
-    sh -c 'cat "/data/$1" || { ls -l /data >&2; exit 1; }' sh "$file" >"$download"
-  file=$download
+  # shellcheck disable=SC2016
+  in_pod sh -c 'cat "/data/$1" || { ls -l /data >&2; exit 1; }' sh "$file" >"$folder/backup"
+  file=$folder/backup
 fi
 [ -f "$file" ] || fail "$file is not a file"
 
 # This also shows that the storage class can still provide a volume.
 echo '1. Trying the backup on a temporary volume.'
 start_pod "ephemeral: { volumeClaimTemplate: { spec: $claim_spec } }"
-restore_in_pod >/dev/null
+upload backup <"$file"
+check_wait
+choose_users
+restore_in_pod
 delete_pod
 
 echo '2. Stopping the cluster.'
+encoded=$(base64 <"$users")
+kube apply --server-side -f - >/dev/null <<END
+apiVersion: v1
+kind: Secret
+metadata: { name: $record, labels: { app: $name } }
+data: { users: '$(echo "$encoded" | tr -d '\n')' }
+END
+# After a restore, no upgrade may continue a failed installation, which would create a cluster.
+members=$(kube get configmap "$name-members" --ignore-not-found -o name)
+[ -z "$members" ] || kube patch "$members" -p 'data: { creates: "false" }' >/dev/null
 outcome='The restore is incomplete, and the cluster is stopped. Run the same command again.'
 kube scale statefulset "$name" --replicas 0
 kube delete pod -l "app=$name" --ignore-not-found --timeout 20m ||
@@ -122,18 +210,21 @@ metadata: { name: data-$name-1, labels: { app: $name } }
 spec: $claim_spec
 END
 start_pod "persistentVolumeClaim: { claimName: data-$name-1 }"
+upload backup <"$file"
 restore_in_pod
+head -n 1 "$folder/report"
 delete_pod
 for id in $(seq "$count"); do
   [ "$id" = 1 ] || delete_claim "$id"
 done
 
 echo "4. Waiting $seconds seconds, until the locks of the old cluster have expired."
-sleep "$seconds"
+count_down "$seconds"
 
 echo '5. Starting the cluster.'
 kube scale statefulset "$name" --replicas "$count"
 outcome="The backup is restored, but the pods aren't ready yet. Their logs say why."
 kube rollout status statefulset "$name" --timeout 10m
 outcome='The backup is restored, and the cluster is ready.'
+kube delete secret "$record" >/dev/null
 forget_scaling

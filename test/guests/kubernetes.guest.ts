@@ -34,6 +34,7 @@ const podIds = async () =>
 const rollout = () => desk('kubectl rollout status statefulset fencepost --timeout 12m');
 const call = async (command: string, ...args: string[]) =>
   withClient(await currentLogin(), (redis) => redis.call(command, ...args));
+const restore = (args: string) => desk(`sh deploy/kubernetes-restore.sh ${args} 2>&1`);
 const keepLock = () => expect.poll(() => call('KLOCK', 'kept', 'holder', '86400000')).toBeTruthy();
 
 async function currentLogin(): Promise<Login> {
@@ -96,6 +97,30 @@ beforeAll(startKubernetes);
 
 afterAll(async () => {
   if (!process.env.GUESTS_KEEP) await stopControlPlane();
+});
+
+describe('a first mistake', () => {
+  test("a release with the default image of 0.6.0's chart keeps that image", async () => {
+    await desk(`mkdir -p old
+      git -C ${quote(repositoryFolder())} archive c1d39984 deploy/helm | tar -xC old
+      helm install fencepost old/deploy/helm --set nodeSelector.machine=none`);
+    for (const flag of ['--reuse-values', '--reset-then-reuse-values', '']) {
+      await desk(`helm upgrade fencepost deploy/helm ${flag}`);
+      expect(await desk('kubectl get sts fencepost -o jsonpath={..image}')).toBe('fencepost');
+    }
+    await eraseRelease();
+  });
+
+  test('upgrades repair three nodes with a wrong image, and with a wrong setting', async () => {
+    await desk(`helm install fencepost deploy/helm \
+      --set image.repository=typo,image.pullPolicy=Never,settings.config=/typo`);
+    await expect.poll(() => desk('kubectl get pod fencepost-1')).toContain('ErrImageNeverPull');
+    await upgrade('--set image.repository=registry.example.com/fencepost');
+    await expect.poll(() => desk('kubectl logs fencepost-1')).toContain('/typo');
+    await upgrade('--wait --wait-for-jobs --set settings.config=');
+    await expectVoters(3);
+    await eraseRelease();
+  });
 });
 
 describe('a new release', () => {
@@ -188,26 +213,52 @@ describe('faults', () => {
     });
   });
 
-  test('a missing or truncated backup changes nothing', async () => {
+  test('a restore without -w, or of a missing or truncated backup, changes nothing', async () => {
     const before = await podIds();
     await underLoad(async () => {
       await expect(paste('kubernetes-restore')).rejects.toThrow('locks.backup is not a file');
       await paste('new.backup');
+      await expect(restore('fencepost locks.backup')).rejects.toThrow(/suggest -w 86\d{3}\./);
       await desk('truncate --size -1 locks.backup');
       await expect(paste('kubernetes-restore')).rejects.toThrow(/incomplete.*are unchanged/s);
     });
     expect(await podIds()).toEqual(before);
   });
 
-  test('a restore brings back the data of the backup, with larger tokens', async () => {
+  test('a restore brings back the data, with larger tokens and current users', async () => {
     await underLoad(async () => {
       await call('SET', 'state', 'saved');
+      await call('ACL', 'SETUSER', 'retired', 'on', '>leaked');
       await paste('new.backup');
       await call('SET', 'state', 'later');
+      await call('ACL', 'DELUSER', 'retired');
+      await call('ACL', 'SETUSER', 'app', 'on', '>first', '~é"*', '+@lock');
       await expectNewPods(() => paste('kubernetes-restore'));
       await expectVoters(3);
     }, outageErrors);
     expect(await call('GET', 'state')).toBe('saved');
+    expect(await call('ACL', 'USERS')).toEqual(['app', 'default']);
+  });
+
+  test('after a lost majority, an interrupted restore keeps the data and the users', async () => {
+    await call('SET', 'state', 'survived');
+    await call('ACL', 'SETUSER', 'app', 'resetpass', '>second');
+    const users = await call('ACL', 'LIST');
+    await underLoad(async () => {
+      await desk('kubectl delete {pvc/data-,pod/}fencepost-{1,2}');
+      await paste('--from-survivors');
+      const killed = await desk(`: > log
+        TMPDIR=$PWD setsid sh deploy/kubernetes-restore.sh -w 999 fencepost locks.backup &> log &
+        until grep -q '999 s left' log; do kill -0 $!; sleep 1; done
+        kill -9 -- -$!; cat log`);
+      const kept = /Keeping the users that the surviving nodes had.*/.exec(killed)?.[0];
+      await expect(upgrade('')).rejects.toThrow('a restore has stopped the cluster');
+      expect(await restore('-w 30 fencepost survivors.backup')).toContain(kept ?? killed);
+      await expectVoters(3);
+    }, outageErrors);
+    expect(await call('GET', 'state')).toBe('survived');
+    expect(await call('ACL', 'LIST')).toEqual(users);
+    expect(await desk('kubectl get secret')).not.toContain('restore');
   });
 });
 
@@ -299,13 +350,12 @@ describe('the chart with one node and TLS', () => {
   });
 
   test('a scheduled backup is restored from its volume', async () => {
-    const restore = (file: string) =>
-      desk(
-        `sh deploy/kubernetes-restore.sh -n default -c fencepost-backups -w 0 fencepost ${file}`,
-      );
-    const files = (await restore('typo').catch(String)).match(/fencepost\.\w+\.backup/g) ?? [];
+    const args = '-n default -c fencepost-backups -w 0 fencepost';
+    const listing = await restore(`${args} typo`).catch(String);
+    const files = listing.match(/fencepost\.\w+\.backup/g) ?? [];
     expect(files).toHaveLength(1);
-    await restore(files.join());
+    expect(await restore(`${args} ${files}`)).toContain('WARNING: The current users are unknown');
+    // The password in the new secret works only if no restore has stored the old one.
     await expect.poll(() => call('GET', 'kept')).toBe('holder');
   });
 

@@ -43,7 +43,7 @@ export async function stopControlPlane(): Promise<void> {
 
 /** Returns a filter that fits a manifest to the guest, which has only one core. */
 export function fitManifest(tag: string): string {
-  return `sed 's#image: fencepost#image: registry.example.com/fencepost:${tag}#; s/500m/100m/'`;
+  return `sed 's#image: fencepost.*#image: registry.example.com/fencepost:${tag}#; s/500m/100m/'`;
 }
 
 async function prepareDesk(): Promise<void> {
