@@ -110,7 +110,7 @@ check_majority() {
     [ $passes -lt 3 ] || return 0
     sleep 1
   done
-  fail "not restarting: $refusal. First bring the other nodes back, or promote them. $override"
+  fail "not restarting: $refusal. Fix that first. $override"
 }
 
 reason_to_stay() {

@@ -26,7 +26,7 @@ describe.skipIf(process.platform !== 'linux')(
     });
     afterAll(() => site.remove());
 
-    test('keeps a password revoked that the folder still has, and takes the other changes', async () => {
+    test('revives no revoked password, but takes the other changes', async () => {
       await call('ACL SETUSER app resetpass');
       await site.paste("rm backup.password; sed -i '/^user backup /d' fencepost/users.acl");
       await expect(site.install(setup)).rejects.toThrow(/can't change user 'app'.*--overwrite/);
@@ -44,7 +44,7 @@ describe.skipIf(process.platform !== 'linux')(
       expect(await findDifferences(site)).toEqual([]);
     });
 
-    test('keeps running if the wait is missing, the backup is damaged, or an old node is alive', async () => {
+    test('keeps running without a wait, with a bad backup, or with a live old node', async () => {
       const before = await processes();
       await site.asAdmin('fencepost backup locks.backup; head -c -1 locks.backup > locks.backup2');
       await expect(site.install(restore)).rejects.toThrow("'kept', suggests at least --wait 1h");
@@ -75,7 +75,7 @@ describe.skipIf(process.platform !== 'linux')(
       expect(await findDifferences(site)).toEqual([]);
     });
 
-    test("is restored onto one machine from a stopped survivor's folder, and grows again", async () => {
+    test("is restored onto one machine from a survivor's folder, and grows again", async () => {
       for (const number of [1, 2]) await site.loseMachine(number);
       await site.on(3, blockWith('--from-folder', 'recover'));
       await site.install(
