@@ -6,7 +6,7 @@
 set -efu
 umask 022
 cd "$(dirname "$0")"
-# Sets id, address, files, http (this node's HTTP port) and others (the other nodes' HTTP ports).
+# Sets id, address, files, has_cluster, http (this node's HTTP port) and others (those of the others).
 . ./node.env
 
 etc=/etc/fencepost
@@ -110,7 +110,8 @@ check_majority() {
     [ $passes -lt 3 ] || return 0
     sleep 1
   done
-  fail "not restarting: $refusal. Fix that first. $override"
+  fail "not restarting: $refusal. Fix that first; to replace a bad certificate, run every installer" \
+    "with --no-start. $override"
 }
 
 reason_to_stay() {
@@ -148,8 +149,8 @@ install_files() {
     printf 'FENCEPOST_%s\n' CONFIG=$etc/fencepost.conf NODE_ID="$id" \
       HOST="$address" PEER_HOST="$address" MEMBER_FILE=$member_file
   } | replace $variables
-  # A node of 0.6.0 doesn't create this file itself.
-  if [ -e /var/lib/fencepost/identity ] || [ -e /var/lib/fencepost.old/identity ]; then
+  # Neither a lost machine's replacement nor a node of 0.6.0 has created this file itself.
+  if $has_cluster || [ -e /var/lib/fencepost/identity ] || [ -e /var/lib/fencepost.old/identity ]; then
     mkdir -p ${member_file%/*}
     touch $member_file
   fi

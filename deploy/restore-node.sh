@@ -3,7 +3,7 @@
 set -efu
 umask 077
 cd "$(dirname "$0")"
-# Sets id, and on the first node also wait and aclfile.
+# Sets id, and on the first node also wait, aclfile and tokens_above.
 . ./node.env
 
 data=/var/lib/fencepost
@@ -13,19 +13,26 @@ main() {
     check) check ;;
     empty) empty ;;
     restore) restore ;;
-    *) say 'run the commands that "fencepost cluster setup --restore" prints' >&2; exit 64 ;;
+    *) fail 'run the commands that "fencepost cluster setup --restore" prints' ;;
   esac
 }
 
-# A trial also shows that the disk has room, and that the clock is plausible.
+# The trial also shows that the clock is plausible.
 check() {
   sh install.sh --check
+  check_room
   sh install.sh --no-start
   [ -n "${wait:-}" ] || return 0
   rm -rf $data.trial
   restore_to $data.trial --wait 0 > /dev/null
   rm -r $data.trial
   say 'the backup can be restored'
+}
+
+check_room() {
+  [ -d $data ] && [ "$(stat -Lc %d $data)" != "$(stat -Lc %d ${data%/*})" ] || return 0
+  [ "$(du -sk $data/ | cut -f 1)" -lt "$(df -Pk ${data%/*} | awk 'END { print $4 }')" ] ||
+    fail "${data%/*} has no room for the old data; free some space there"
 }
 
 # The folder itself stays, because it may be a mount point or a link.
@@ -37,7 +44,8 @@ empty() {
   aside=$data.old number=1
   while [ -e $aside ]; do number=$((number + 1)); aside=$data.old-$number; done
   # Hard links need no space, but can't lead to another file system.
-  copy_data -al 2> /dev/null || copy_data -a
+  copy_data -al 2> /dev/null || copy_data -a ||
+    fail "can't keep the old data; move the contents of $data elsewhere yourself"
   mv $data.incomplete $aside
   sync
   contents -exec rm -r {} +
@@ -54,11 +62,13 @@ restore() {
 
 restore_to() {
   /usr/bin/node /opt/fencepost/bin/fencepost.js restore restore.backup --node-id "$id" \
-    --config /etc/fencepost/fencepost.conf ${aclfile:+--aclfile "$aclfile"} --data "$@"
+    --config /etc/fencepost/fencepost.conf ${aclfile:+--aclfile "$aclfile"} \
+    ${tokens_above:+--tokens-above "$tokens_above"} --data "$@"
 }
 
 copy_data() { rm -rf $data.incomplete && cp "$1" $data/. $data.incomplete; }
 contents() { find $data/ -mindepth 1 -maxdepth 1 ! -name lost+found "$@"; }
 say() { echo "node $id: $*"; }
+fail() { say "$@" >&2; exit 1; }
 
 main "$@"

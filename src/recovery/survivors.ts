@@ -13,8 +13,8 @@ import {
 
 /*
  * Combines the backups of the nodes that have survived the loss of a majority. Each partition comes
- * from the node that would win an election among them (thesis 3.6.1). That node's log contains every
- * committed entry that any survivor has.
+ * from the node that would win an election among them (thesis 3.6.1). That node's log contains
+ * every committed entry that any survivor has.
  */
 
 export interface Survivor {
@@ -85,6 +85,16 @@ export function combine(survivors: readonly Survivor[]): Combination {
   return { pieces: [...pieces, hashOf(pieces)], isComplete: false, createdAtMs, sources };
 }
 
+/** Returns whether an earlier backup of the same cluster has entries that all survivors lack. */
+export function isAhead({ header, replicas }: Survivor, survivors: readonly Survivor[]): boolean {
+  if (header.clusterId !== survivors[0]?.header.clusterId) return false;
+  return replicas.some((replica, id) => compare(replica, mostRecentOf(survivors, id)) > 0);
+}
+
+function compare(one: SavedReplica, other: SavedReplica): number {
+  return one.lastTerm - other.lastTerm || one.lastIndex - other.lastIndex;
+}
+
 function mostRecentOf(
   survivors: readonly Survivor[],
   partition: number,
@@ -96,8 +106,7 @@ function mostRecentOf(
   });
   return replicas.reduce((best, next) => {
     const order =
-      next.lastTerm - best.lastTerm ||
-      next.lastIndex - best.lastIndex ||
+      compare(next, best) ||
       // Partition 0 rarely changes, so even a node that left long ago may have all its entries.
       next.survivor.header.createdAtMs - best.survivor.header.createdAtMs;
     return order > 0 ? next : best;

@@ -2,7 +2,7 @@ import { createHash } from 'node:crypto';
 import { expect, test } from 'vitest';
 import { indexOf, termOf } from '../../src/raft/types.ts';
 import { encodeEntry, encodeStart, recordOf } from '../../src/recovery/backup-format.ts';
-import { combine, readSurvivor } from '../../src/recovery/survivors.ts';
+import { combine, isAhead, readSurvivor } from '../../src/recovery/survivors.ts';
 
 /** Each log is the last term, the index of the checkpoint, and the number of later entries. */
 function survivor(name: string, logs: number[][], { createdAtMs = 1, clusterId = 'id' } = {}) {
@@ -41,6 +41,8 @@ test('each partition comes from the latest term, and within it from the longest 
   const { pieces, ...result } = combine([first, second]);
   expect(result).toEqual({ sources: ['b', 'b', 'a'], isComplete: false, createdAtMs: 100 });
   expect(combine([second, first]).pieces).toEqual(pieces);
+  expect(isAhead(first, [second])).toBe(true);
+  expect(isAhead(first, [first, second])).toBe(false);
   const { replicas } = readSurvivor('', Buffer.concat(pieces));
   expect(replicas).toEqual([second.replicas[0], second.replicas[1], first.replicas[2]]);
 });

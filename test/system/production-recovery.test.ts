@@ -31,6 +31,8 @@ describe.skipIf(process.platform !== 'linux')(
       await site.paste("rm backup.password; sed -i '/^user backup /d' fencepost/users.acl");
       await expect(site.install(setup)).rejects.toThrow(/can't change user 'app'.*--overwrite/);
       expect(await call('ACL LIST')).not.toMatch(/user app .*#|user backup/);
+      const report = await site.asAdmin(`fencepost backup locks.backup; ${restore} --wait 0`);
+      expect(report).toContain("which will change user 'app'.");
       await site.paste(`${apply} --overwrite`);
       expect(await findDifferences(site)).toEqual([]);
     });
@@ -57,7 +59,9 @@ describe.skipIf(process.platform !== 'linux')(
     });
 
     test('is restored despite an interruption after every step, and only once', async () => {
-      const commands = printedCommands(await site.paste(`${restore} --wait 1s`));
+      const commands = printedCommands(
+        await site.paste(`${restore} --wait 1s --tokens-above ${2 ** 50}`),
+      );
       expect(commands).toBe(blockWith('restore.sh', 'backup').trim());
       await call('KLOCK unsaved me 3600000');
       const steps = ['2*check', '1*empty', '2*empty', '3*empty', '1*restore', '1*.sh', '2*.sh'];
@@ -66,7 +70,7 @@ describe.skipIf(process.platform !== 'linux')(
           'broken pipe',
         );
       }
-      await call('KLOCK later me 3600000');
+      expect(await call('KLOCK later me 3600000')).toMatch(/\d{16}/);
       await site.paste(commands);
       expect(await call('MGET kept unsaved later')).toBe('1) "keeper"\n2) (nil)\n3) "me"\n');
       expect(await site.on(3, 'fencepost backup --check /var/lib/fencepost.old --json')).toContain(
@@ -77,6 +81,9 @@ describe.skipIf(process.platform !== 'linux')(
 
     test("is restored onto one machine from a survivor's folder, and grows again", async () => {
       for (const number of [1, 2]) await site.loseMachine(number);
+      await expect(site.install(`${setup} 10.0.0.8 10.0.0.9 10.0.0.3`)).rejects.toThrow(
+        '--from-survivors',
+      );
       await site.on(3, blockWith('--from-folder', 'recover'));
       await site.install(
         `cp ${site.pathOn(3, 'home/survivors.backup')} locks.backup; ${restore} --wait 0 10.0.0.3`,
@@ -87,9 +94,9 @@ describe.skipIf(process.platform !== 'linux')(
       expect(await findDifferences(site)).toEqual([]);
     });
 
-    test('starts over only on request once all data is gone', async () => {
+    test('starts over only on request once all machines are lost', async () => {
       for (const number of [1, 2, 3])
-        await site.on(number, 'systemctl kill; rm -r /var/lib/fencepost');
+        await site.loseMachine(number).then(() => site.addMachine(number));
       const failure = await site.install(setup).catch(({ stdout, stderr }) => stdout + stderr);
       expect(failure).toContain('recover.md');
       expect(failure).not.toContain('init');

@@ -1,7 +1,9 @@
+import fs from 'node:fs';
 import { setTimeout as sleep } from 'node:timers/promises';
-import { FencepostError } from '../../base/errors.ts';
+import { FencepostError, messageOf } from '../../base/errors.ts';
 import { exitCodes } from '../exit-codes.ts';
 import { type CallOptions, type ServerAddress, sendCommand } from '../send-command.ts';
+import { configFile } from '../setup/settings.ts';
 
 interface InitFlags {
   /** The highest token that may have been used before all data was lost. */
@@ -44,6 +46,7 @@ export async function initCluster(
     });
     if (answer.ok) {
       options.output.write(hasWaited ? 'the cluster is ready\n' : 'the cluster already exists\n');
+      await recordInFolder(options, hasWaited);
       return exitCodes.done;
     }
     // A node that is starting may not reply yet, and a node that has just joined closes and reopens
@@ -59,4 +62,15 @@ export async function initCluster(
     if (startOver) await Promise.all(options.nodes.map(tell));
     await sleep(initPollMs);
   }
+}
+
+/** The cluster exists even if its folder can't be updated. */
+async function recordInFolder({ nodes, writeError }: CallOptions, isNew: boolean): Promise<void> {
+  if (!fs.existsSync(configFile)) return;
+  const { withDraft } = await import('../setup/draft.ts');
+  const { recordCluster } = await import('../setup/target.ts');
+  const hosts = nodes.map(({ host }) => host);
+  await withDraft(process.cwd(), (draft) => recordCluster(draft, hosts, isNew)).catch(
+    (failure: unknown) => writeError(`warning: ${messageOf(failure)}`),
+  );
 }

@@ -1,3 +1,4 @@
+import fs from 'node:fs';
 import { FencepostError, messageOf } from '../../base/errors.ts';
 import { ReplyError } from '../../client/errors.ts';
 import { type ClientOptions, readSettings } from '../../client/settings.ts';
@@ -5,6 +6,7 @@ import { SYNTAX_ERROR } from '../../commands/arguments.ts';
 import {
   type Combination,
   combine,
+  isAhead,
   readSurvivor,
   type Survivor,
 } from '../../recovery/survivors.ts';
@@ -43,6 +45,14 @@ export async function backUpSurvivors(
   }
   const combination = combine(survivors);
   const { pieces, isComplete, createdAtMs, sources } = combination;
+  const earlier = findEarlier(file);
+  if (earlier !== undefined && !isComplete && isAhead(earlier, survivors)) {
+    const advice = 'restore that file, or choose another name';
+    throw new FencepostError(
+      'BAD_OPTION',
+      `${file} is more recent than these nodes' data; ${advice}`,
+    );
+  }
   await saveBackup(file, pieces);
   const report = describe(survivors, combination);
   if (file === '-') return void process.stderr.write(`${report}\n`);
@@ -68,6 +78,15 @@ async function fetchSurvivor(node: Candidate, timeoutMs: number | undefined): Pr
     return readSurvivor(address, Buffer.concat(pieces));
   } finally {
     connection.close();
+  }
+}
+
+/** An interrupted restore may already have emptied the node that this file came from. */
+function findEarlier(file: string): Survivor | undefined {
+  try {
+    return readSurvivor(file, fs.readFileSync(file));
+  } catch {
+    return undefined;
   }
 }
 

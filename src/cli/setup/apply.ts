@@ -2,9 +2,16 @@ import { setTimeout as sleep } from 'node:timers/promises';
 import { messageOf } from '../../base/errors.ts';
 import { limits } from '../../base/limits.ts';
 import { exitCodes, lostMajorityAdvice, writeError } from '../exit-codes.ts';
-import { type Change, memberChanges, nodeDifferences, userChanges } from './differences.ts';
+import {
+  type Change,
+  extraSettings,
+  memberChanges,
+  nodeDifferences,
+  remainingUsers,
+  userChanges,
+} from './differences.ts';
 import { refusal, withDraft } from './draft.ts';
-import { type History, replaceInHistory } from './history.ts';
+import { replaceInHistory } from './history.ts';
 import type { ApplyFlags } from './setup-command.ts';
 import { type NodeReport, type NodeView, survey, withNode } from './survey.ts';
 import { readTarget, type Target } from './target.ts';
@@ -42,11 +49,15 @@ export async function applyFolder(folder: string, flags: ApplyFlags): Promise<nu
       return exitCodes.failed;
     }
   }
-  if (!flags.addresses) process.stdout.write('the cluster is ok, and matches this folder\n');
+  if (flags.addresses) return exitCodes.done;
+  for (const warning of application.warnings) writeError(`warning: ${warning}`);
+  process.stdout.write('the cluster is ok, and matches this folder\n');
   return exitCodes.done;
 }
 
 class Application {
+  /** Those of the last round. */
+  warnings: readonly string[] = [];
   readonly #folder: string;
   readonly #target: Target;
   readonly #flags: ApplyFlags;
@@ -67,16 +78,15 @@ class Application {
     refuseSeveralClusters(reports);
     const others = addresses ? [] : views.flatMap((view) => nodeDifferences(target, view));
     const node = reports.find(({ users }) => users !== undefined);
-    if (node?.users === undefined)
-      return addresses ? { differences: [], progress: 'stuck' } : withoutLeader(views, others);
-
+    if (node?.users === undefined) {
+      return addresses ? withoutMove(target, views) : withoutLeader(views, others);
+    }
+    this.warnings = reports.flatMap((report) => extraSettings(target, report));
     const ofUsers = userChanges(target, node.users);
     const ofMembers = memberChanges(target, node.status);
-    const { peers, ...users } = target.current;
-    await this.#forget({
-      ...(ofUsers.length === 0 && users),
-      ...(ofMembers.length === 0 && { peers }),
-    });
+    const { peers } = ofMembers.length === 0 ? target.current : target.history;
+    const history = { ...remainingUsers(target, ofUsers), peers, hasCluster: true };
+    await withDraft(this.#folder, (draft) => replaceInHistory(draft, history));
     const changes = [...ofUsers, ...ofMembers].filter(({ kind }) => !addresses || kind === 'move');
     const differences: string[] = [];
     const madeCount = this.#made.size;
@@ -91,13 +101,13 @@ class Application {
   }
 
   #findObstacle(
-    { kind, summary, command, isForeign }: Change,
+    { kind, summary, subject, isForeign }: Change,
     ofMembers: readonly Change[],
     reports: readonly NodeReport[],
   ): string | undefined {
     if (isForeign && !this.#flags.overwrite) return foreignAdvice;
     if (this.#made.has(summary)) return 'the change has not lasted';
-    const isRunning = reports.some(({ status }) => status.node === command[2]);
+    const isRunning = reports.some(({ status }) => status.node === subject);
     if ((kind === 'add' || kind === 'promote') && !isRunning)
       return "that node isn't ready to join";
     const isComplete =
@@ -120,11 +130,6 @@ class Application {
     process.stdout.write(`${summary}: done\n`);
     return undefined;
   }
-
-  /** Drops the versions that the cluster has left behind. */
-  async #forget(current: Partial<History>): Promise<void> {
-    await withDraft(this.#folder, (draft) => replaceInHistory(draft, current));
-  }
 }
 
 const foreignAdvice =
@@ -135,6 +140,29 @@ function refuseSeveralClusters(reports: readonly NodeReport[]): void {
   if (new Set(reports.map(({ status }) => status.cluster)).size <= 1) return;
   const ids = reports.map(({ member, status }) => `${member.host} has ${status.cluster}`);
   throw refusal(`the nodes belong to different clusters: ${ids.join(', ')}`);
+}
+
+/**
+ * Nodes that haven't created their cluster yet, or that move together, get their addresses from the
+ * installers. A running node that stays behind needs a leader to learn of them.
+ */
+function withoutMove(target: Target, views: readonly NodeView[]): Round {
+  const staying = views.filter((view) => {
+    if (view.kind !== 'report') return view.kind === 'rejected';
+    const moves = memberChanges(target, view.status).filter(({ kind }) => kind === 'move');
+    return moves.length > 0 && moves.every(({ subject }) => subject !== view.status.node);
+  });
+  if (staying.length === 0 || target.settings.get('moved') === 'yes') {
+    process.stdout.write('no cluster is working, so only the installers set the addresses\n');
+    return { differences: [], progress: 'stuck' };
+  }
+  return withoutLeader(
+    staying,
+    staying.map(
+      (view) =>
+        `node ${view.member.id}: ${view.kind === 'report' ? view.status.state : view.reason}`,
+    ),
+  );
 }
 
 function withoutLeader(views: readonly NodeView[], differences: readonly string[]): Round {

@@ -1,9 +1,11 @@
 import { decodeText } from '../../base/lossless-text.ts';
 import type { ClusterStatus } from '../../client/cluster-status.ts';
 import { quoted } from '../../client/errors.ts';
+import { chosenSettings } from '../../config/config-table.ts';
 import { fencepostVersion } from '../../telemetry/version.ts';
+import type { History } from './history.ts';
 import { membersOf } from './members.ts';
-import type { NodeView } from './survey.ts';
+import type { NodeReport, NodeView } from './survey.ts';
 import type { Target } from './target.ts';
 
 /* Compares a cluster with its folder. */
@@ -13,6 +15,8 @@ export interface Change {
   readonly kind: 'user' | 'move' | 'add' | 'promote' | 'remove';
   /** Such as `add user 'app'`. It contains no password. */
   readonly summary: string;
+  /** The user's name, or the node's ID. */
+  readonly subject: string;
   readonly command: readonly string[];
   /** Whether no version of the folder explains the cluster's state; see `history.ts`. */
   readonly isForeign: boolean;
@@ -20,7 +24,7 @@ export interface Change {
 
 /** @param listed the lines of ACL LIST */
 export function userChanges(
-  { current, history, userRules }: Target,
+  { current, history, userRules }: Pick<Target, 'current' | 'history' | 'userRules'>,
   listed: readonly string[],
 ): readonly Change[] {
   if (current.users[0] === undefined) return [];
@@ -39,11 +43,26 @@ export function userChanges(
       const verb = actual.has(name) ? 'change' : 'add';
       return {
         kind: 'user',
+        subject: name,
         summary: `${words ? verb : 'delete'} user ${quoted(name)}`,
         command: words ? ['ACL', 'SETUSER', name, 'reset', ...words] : ['ACL', 'DELUSER', name],
         isForeign: versions.every((version) => version.get(name) !== actual.get(name)),
       };
     });
+}
+
+/** Returns the history without the versions of the users that the cluster has left behind. */
+export function remainingUsers(
+  { current, history }: Target,
+  changes: readonly Change[],
+): Partial<History> {
+  const names = new Set(changes.map(({ subject }) => subject));
+  const differs = (line: string): boolean => names.has(decodeText(line).split(' ')[1] ?? '');
+  const settled = current.users.flat().filter((line) => !differs(line));
+  return {
+    users: history.users.map((version) => [...settled, ...version.filter(differs)].sort()),
+    adminPasswords: (names.has('admin') ? history : current).adminPasswords,
+  };
 }
 
 /** Sorts the passwords, whose order has no meaning. */
@@ -75,7 +94,13 @@ export function memberChanges(
     isForeign: boolean,
     ...words: string[]
   ): void => {
-    changes.push({ kind, summary, isForeign, command: ['FENCEPOST', ...words] });
+    changes.push({
+      kind,
+      summary,
+      subject: words[1] ?? '',
+      isForeign,
+      command: ['FENCEPOST', ...words],
+    });
   };
   for (const { id, peerAddress } of members) {
     const node = nodes.find((each) => Number(each.id) === id && each.wanted !== 'removed');
@@ -100,6 +125,19 @@ export function memberChanges(
     add('remove', `remove node ${id} at ${peer}`, !hasHad(Number(id), peer), 'REMOVE', id);
   }
   return changes;
+}
+
+/** Names the values that may come from CONFIG SET, but also from a node's own variables. */
+export function extraSettings(target: Target, { member, settings }: NodeReport): readonly string[] {
+  return chosenSettings
+    .filter(({ name, changes }) => changes === 'live' && !target.settings.has(name))
+    .filter(({ name }) => name !== 'maxmemory' && name !== 'requirepass')
+    .map(({ name, initial }) => ({ name, initial, actual: String(settings.get(name)) }))
+    .filter(({ initial, actual }) => actual !== initial)
+    .map(
+      ({ name, actual }) =>
+        `node ${member.id} has ${name} ${quoted(actual)}, which the folder doesn't set`,
+    );
 }
 
 const installAdvice = 'run "fencepost cluster setup" and the commands that it prints';

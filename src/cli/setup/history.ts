@@ -17,6 +17,8 @@ const schema = z.object({
   peers: z.array(z.string()),
   /** The cluster has to accept the old password once more, in order to get the new one. */
   adminPasswords: z.array(z.string()),
+  /** Once this is set, the installers keep even new machines from creating an empty cluster. */
+  hasCluster: z.boolean().optional(),
 });
 
 export type History = Readonly<z.infer<typeof schema>>;

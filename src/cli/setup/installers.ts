@@ -4,6 +4,7 @@ import { join } from 'node:path';
 import { fileURLToPath } from 'node:url';
 import { fencepostVersion } from '../../telemetry/version.ts';
 import { type Draft, refusal } from './draft.ts';
+import { readHistory } from './history.ts';
 import { type Member, withPort } from './members.ts';
 import { shellWord } from './settings.ts';
 import { runTool } from './tool.ts';
@@ -38,6 +39,7 @@ export function writeInstallers(draft: Draft, { members, httpPort, files }: Inst
       `address=${shellWord(member.host)}`,
       `http=${shellWord(httpOf(member))}`,
       `others=${shellWord(others.join(' '))}`,
+      `has_cluster=${readHistory(draft).hasCluster === true}`,
       `files=${shellWord([...files.keys()].join(' '))}`,
     ];
     draft.write(`${folder}/node.env`, `${lines.join('\n')}\n`);

@@ -1,14 +1,18 @@
 import fs from 'node:fs';
 import { resolve } from 'node:path';
+import { describeUsers } from '../../commands/users/users.ts';
 import type { Config } from '../../config/config.ts';
 import { findLongestLease } from '../../recovery/longest-lease.ts';
-import { countKeys, readBackup } from '../../recovery/restore.ts';
+import { type Backup, countKeys, readBackup } from '../../recovery/restore.ts';
+import { writeError } from '../exit-codes.ts';
 import { describeSuggestion, formatSeconds } from '../operate/lease-wait.ts';
+import { userChanges } from './differences.ts';
 import { type Draft, refusal } from './draft.ts';
 import { folderOf, readScript } from './installers.ts';
 import { type Member, withPort } from './members.ts';
 import { findName, shellWord } from './settings.ts';
 import type { SetupFlags } from './setup-command.ts';
+import { currentUsers, findUsers } from './users.ts';
 
 /* `cluster setup --restore` prepares a restore, which `deploy/restore.sh` then performs. */
 
@@ -19,6 +23,7 @@ export const restoreCommand = `sh ${jobFolder}/restore.sh`;
 export interface RestoreJob {
   readonly backup: Buffer;
   readonly wait: string;
+  readonly tokensAbove: string;
   /** Describes the backup and the wait. */
   readonly report: readonly string[];
 }
@@ -26,12 +31,15 @@ export interface RestoreJob {
 /** @throws FencepostError if the backup is unusable, or the time to wait is missing */
 export async function findRestoreJob(
   draft: Draft,
-  { restore, wait }: SetupFlags,
+  { restore, wait, tokensAbove }: SetupFlags,
+  config: Config,
 ): Promise<RestoreJob | undefined> {
   if (restore === undefined) {
-    if (wait !== undefined) throw refusal('--wait needs --restore');
+    if ((wait ?? tokensAbove) !== undefined)
+      throw refusal('--wait and --tokens-above need --restore');
     return undefined;
   }
+  if (!/^\d{1,16}$/.test(tokensAbove ?? '0')) throw refusal('--tokens-above takes a number');
   const file = resolve(draft.folder, restore);
   if (fs.statSync(file, { throwIfNoEntry: false })?.isDirectory()) {
     throw refusal(
@@ -56,13 +64,42 @@ export async function findRestoreJob(
     `The backup is from cluster ${saved.clusterId} at ${time}. Keys: ${keyCount}.`,
     `The restore stops all nodes, and waits ${formatSeconds(seconds)} for the old leases.`,
     ...(seconds < (longest?.seconds ?? 0) ? [`Warning: ${describeSuggestion(longest)}.`] : []),
+    ...describeUserChanges(draft, saved, config),
   ];
-  return { backup: fs.readFileSync(file), wait: formatSeconds(seconds), report };
+  return {
+    backup: fs.readFileSync(file),
+    wait: formatSeconds(seconds),
+    tokensAbove: tokensAbove ?? '',
+    report,
+  };
+}
+
+/**
+ * Either side may be outdated: the backup has every ACL SETUSER, and the folder every later edit.
+ */
+function describeUserChanges(
+  draft: Draft,
+  { partitions: [meta] }: Backup,
+  config: Config,
+): readonly string[] {
+  const users = findUsers(draft, config);
+  if (users === undefined || meta === undefined) return ["Warning: the backup's users come back."];
+  const current = { ...currentUsers(draft, users), peers: [] };
+  const target = { current, history: current, userRules: describeUsers(users.first) };
+  users.follow(meta.committed);
+  const summaries = userChanges(target, describeUsers(users.all)).map(({ summary }) => summary);
+  if (summaries.length === 0) return [];
+  return [
+    `Warning: the folder's users replace the backup's, which will ${summaries.join(', ')}.`,
+    'If that would undo an ACL SETUSER or ACL DELUSER, edit the users, and repeat this command.',
+  ];
 }
 
 /** An earlier job must not run with installers that have changed since. */
 export function removeRestoreJob(draft: Draft): void {
-  if (draft.has(`${jobFolder}/plan.env`)) draft.remove(jobFolder);
+  if (!draft.has(`${jobFolder}/plan.env`)) return;
+  if (!draft.has(`${jobFolder}/restored`)) writeError('warning: discarding an unfinished restore');
+  draft.remove(jobFolder);
 }
 
 interface Machines {
@@ -75,7 +112,7 @@ interface Machines {
 /** Adds to the installers' folders, which the draft must already have. */
 export function writeRestoreJob(
   draft: Draft,
-  { backup, wait }: RestoreJob,
+  { backup, wait, tokensAbove }: RestoreJob,
   { members, lostHosts, config }: Machines,
 ): void {
   for (const member of members) {
@@ -84,7 +121,10 @@ export function writeRestoreJob(
     if (member !== members[0]) continue;
     draft.write(`${folder}/restore.backup`, backup);
     const aclfile = shellWord(findName(config.text('aclfile')) ?? config.text('aclfile'));
-    draft.edit(`${folder}/node.env`, (text) => `${text}wait=${wait}\naclfile=${aclfile}\n`);
+    draft.edit(
+      `${folder}/node.env`,
+      (text) => `${text}wait=${wait}\naclfile=${aclfile}\ntokens_above=${tokensAbove}\n`,
+    );
   }
   const nodes = members.map(({ id, host }) => `${id}=${host}`).join(' ');
   const former = lostHosts.map((host) => withPort(host, config.number('http-port'))).join(' ');

@@ -6,6 +6,7 @@ export interface SetupFlags {
   readonly prefix?: string;
   readonly renew?: boolean;
   readonly restore?: string;
+  readonly tokensAbove?: string;
   /** In milliseconds. */
   readonly wait?: number;
 }
@@ -40,6 +41,7 @@ export function addSetup(cluster: Command, exit: (code: number) => void): void {
       'with --restore, the longest TTL that your programs use',
       parseDuration,
     )
+    .option('--tokens-above <token>', 'with --restore, start the tokens above this number')
     .action(async (addresses: readonly string[], flags: SetupFlags) => {
       const { setUp } = await import('./setup.ts');
       process.stdout.write(await setUp(process.cwd(), addresses, flags));

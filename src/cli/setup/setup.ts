@@ -49,7 +49,6 @@ async function update(
   const isNew = !draft.has(configFile) && !draft.has('cluster.env');
   const known = isNew ? [] : membersOf(readNodeSettings(draft).config.text('peers'));
   const members = chooseMembers(known, addresses, { isRestore: flags.restore !== undefined });
-  const job = await findRestoreJob(draft, flags);
   const hosts = [...members.map(({ host }) => host), ...(flags.name ?? []).map(parseHost)];
   if (flags.prefix !== undefined) checkPrefix(draft, flags.prefix);
   if (isNew) {
@@ -63,6 +62,7 @@ async function update(
 
   const { config, files: names } = readNodeSettings(draft);
   await tryCertificates(draft, config, members);
+  const job = await findRestoreJob(draft, flags, config);
   const files = new Map([...names].map((name) => [name, draft.read(name)]));
   const users = findUsers(draft, config);
   if (users !== undefined && files.has(usersFile)) files.set(usersFile, hashedFileOf(users));
@@ -122,7 +122,8 @@ function changeSteps(members: readonly Member[], former: readonly Member[]): str
   ];
   const warning =
     moved.length * 2 >= members.length
-      ? `\nThese commands keep each machine's data; ${lostMajorityAdvice}.\n`
+      ? `\nThese commands keep each machine's data; ${lostMajorityAdvice}.\n` +
+        'If all of them are lost, add --restore with your latest backup.\n'
       : '';
   const ifDown = `\nIf a machine is down, "${apply}" alone still changes the users.\n`;
   return warning + step('Install the files, and update the cluster', commands) + ifDown;

@@ -23,12 +23,14 @@ export interface NodeReport {
 }
 
 export interface NodeProblem {
-  readonly kind: 'failed' | 'no-cluster';
+  readonly kind: 'failed' | 'rejected' | 'no-cluster';
   readonly member: Member;
   readonly reason: string;
 }
 
 export type NodeView = NodeReport | NodeProblem;
+
+class LoginError extends Error {}
 
 const surveyMs = 10_000;
 
@@ -38,7 +40,11 @@ export function survey(target: Target): Promise<readonly NodeView[]> {
       withNode(target, { member, timeoutMs: surveyMs }, (connection) =>
         viewOf(member, connection),
       ).catch(
-        (failure: unknown): NodeProblem => ({ kind: 'failed', member, reason: messageOf(failure) }),
+        (failure: unknown): NodeProblem => ({
+          kind: failure instanceof LoginError ? 'rejected' : 'failed',
+          member,
+          reason: messageOf(failure),
+        }),
       ),
     ),
   );
@@ -66,7 +72,7 @@ export async function withNode<Result>(
       }
       return await use(connection);
     }
-    throw new Error(`${rejection} ${loginAdvice}`);
+    throw new LoginError(`${rejection} ${loginAdvice}`);
   } finally {
     clearTimeout(timer);
     connection.close();

@@ -1,5 +1,10 @@
 import { randomBytes } from 'node:crypto';
 import { byteStringOfText, bytesOf } from '../../base/byte-string.ts';
+import { decodeText } from '../../base/lossless-text.ts';
+import type { Login } from '../../client/connection.ts';
+import { quoted } from '../../client/errors.ts';
+import { createCommandTable } from '../../commands/command.ts';
+import { allCommands } from '../../commands/table.ts';
 import { describeUsers, type Users } from '../../commands/users/users.ts';
 import { Config } from '../../config/config.ts';
 import { readPasswordFile } from '../../config/secret-files.ts';
@@ -82,6 +87,30 @@ export function currentUsers(draft: Draft, users: Users | undefined): Omit<Histo
     adminPasswords: draft.has('admin.password') ? [passwordOf(draft, 'admin')] : [],
   };
 }
+
+/** Refuses users with which `cluster apply` couldn't undo its own change. */
+export function checkAdministrator(users: Users, logins: readonly Login[]): void {
+  const [account] = logins.flatMap(
+    ({ username = 'default', password = '' }) =>
+      users.logIn(byteStringOfText(username), byteStringOfText(password))?.account ?? [],
+  );
+  const commands = createCommandTable(allCommands);
+  const denied = neededCommands.filter((name) => {
+    const args = name.split(' ');
+    const command = commands.find(args);
+    return command && account?.permissions?.findDenial(command, args, { step: () => undefined });
+  });
+  if (account !== undefined && denied.length === 0) return;
+  const problem =
+    account === undefined
+      ? 'lock admin out'
+      : `deny ${denied.join(', ')} to ${quoted(decodeText(account.name))}`;
+  const advice =
+    'correct the file, or name another administrator with --user and --requirepass-file';
+  throw refusal(`the users file would ${problem}; ${advice}`);
+}
+
+const neededCommands = ['ACL LIST', 'ACL SETUSER', 'CONFIG GET', 'FENCEPOST STATUS', 'INFO'];
 
 /** Returns the file for the nodes, which has only the hashes of the passwords. */
 export function hashedFileOf(users: Users): Buffer {

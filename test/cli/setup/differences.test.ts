@@ -1,5 +1,10 @@
 import { expect, test } from 'vitest';
-import { type Change, memberChanges, userChanges } from '../../../src/cli/setup/differences.ts';
+import {
+  type Change,
+  memberChanges,
+  remainingUsers,
+  userChanges,
+} from '../../../src/cli/setup/differences.ts';
 import { membersOf } from '../../../src/cli/setup/members.ts';
 import type { Target } from '../../../src/cli/setup/target.ts';
 import type { ClusterStatus } from '../../../src/client/cluster-status.ts';
@@ -44,3 +49,15 @@ test.for([
     expect(shown(memberChanges(target, { nodes } as unknown as ClusterStatus))).toBe(expected);
   },
 );
+
+test("a user's old version explains nothing once the cluster has had the new one", () => {
+  const [before, now] = [['user a #1'], ['user a #2', 'user b on']];
+  const first = {
+    current: { users: [now] },
+    history: { users: [before, now] },
+    userRules: now,
+  } as unknown as Target;
+  const history = remainingUsers(first, userChanges(first, ['user a #1', 'user b on']));
+  const changes = userChanges({ ...first, history } as Target, before);
+  expect(shown(changes)).toBe('SETUSER a reset #2, foreign SETUSER b reset on');
+});

@@ -3,7 +3,9 @@ import fs from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { beforeEach, expect, onTestFinished, test, vi } from 'vitest';
+import { withDraft } from '../../../src/cli/setup/draft.ts';
 import { setUp } from '../../../src/cli/setup/setup.ts';
+import { readTarget, recordCluster } from '../../../src/cli/setup/target.ts';
 import { fencepostVersion } from '../../../src/telemetry/version.ts';
 import { blocksOf, printedCommands } from '../../harness/manual.ts';
 
@@ -119,6 +121,25 @@ test('the loss of two machines leads to a recovery, not to a new cluster', async
   const report = await setUp(folder, ['10.0.0.1', '10.0.0.8', '10.0.0.9'], {});
   expect(report).toContain('--from-survivors');
   expect(report).not.toContain('init');
+});
+
+test('users that would lock the administrator out are not applied', async () => {
+  const users = read('fencepost/users.acl');
+  for (const rule of ['-@dangerous', 'off']) {
+    write('fencepost/users.acl', users.replace('+@all', `+@all ${rule}`));
+    await expect(withDraft(folder, (draft) => readTarget(draft, {}))).rejects.toThrow('file would');
+  }
+});
+
+test("the installers know once the folder's own cluster exists", async () => {
+  for (const [host, isKnown] of [
+    ['10.0.0.7', false],
+    ['10.0.0.1', true],
+  ] as const) {
+    await withDraft(folder, (draft) => recordCluster(draft, [host], true));
+    await setUp(folder, [], {});
+    expect(read('node-2/node.env')).toContain(`has_cluster=${isKnown}`);
+  }
 });
 
 test('a prefix can neither add rules nor change an existing user', async () => {
