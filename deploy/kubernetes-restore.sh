@@ -87,7 +87,10 @@ read_users() {
     save() { fencepost backup /upload/current --node "$@" >/dev/null; }
     if save "$1" 2>/upload/error; then origin="the cluster"
     elif save "$1" --from-survivors 2>>/upload/error; then origin="the surviving nodes"
-    else cat /upload/error >&2; exit 0
+    else
+      # The advice after the semicolon, such as to create a cluster, is wrong for a restore.
+      while IFS=";" read -r problem _; do echo "$problem"; done </upload/error >&2
+      exit 0
     fi
     echo "# the users that $origin had on $(date -u)"
     node --input-type=module -e "$2" /upload/current' sh "$hosts" '
