@@ -333,6 +333,10 @@ describe('the chart with one node and TLS', () => {
     await desk(`helm install fencepost deploy/helm -f values.yaml \
       --set nodes=1,image.tag=typo,image.pullPolicy=Never`);
     await expect.poll(() => desk('kubectl get pod fencepost-1')).toContain('ErrImageNeverPull');
+    // A failed upgrade leaves such a job behind, and its name may be the last in the list.
+    await desk(`kubectl create job left-behind --image typo
+      kubectl label job left-behind fencepost/members-of=fencepost`);
+    await elapse(1_000);
     await upgrade(`--wait --wait-for-jobs --set image.tag=${fencepostVersion}`);
     await expectVoters(1);
   });
@@ -341,7 +345,7 @@ describe('the chart with one node and TLS', () => {
     await desk('kubectl delete pvc/data-fencepost-1 pod/fencepost-1');
     await upgrade('');
     expect(await desk('helm get manifest fencepost')).not.toContain('cluster init');
-    await desk(`helm rollback fencepost
+    await desk(`kubectl delete job left-behind; helm rollback fencepost
       kubectl wait --for condition=Complete job -l fencepost/members-of --timeout 5m`);
     expect(await desk('helm get manifest fencepost')).toContain('cluster init');
     const readLock = () =>
