@@ -55,7 +55,7 @@ groups:
         annotations:
           summary: the clock of node {{ $labels.node }} differs from the other clocks
           description: A node's clock differs from the other nodes' clocks by more than a second. If a node with a fast clock becomes the leader, `--tokens-above now` stops protecting tokens, and locks whose expiry is a Unix time expire early.
-          runbook: Run `fencepost cluster status` to see the difference. If the clock is far ahead, stop that node until you have corrected it. See docs/operate/backup.md#if-a-clock-differs.
+          runbook: Run `fencepost cluster status` to see the difference. If the clock is far ahead, stop that node until you have corrected it. See docs/operate/token-safety.md#if-a-clock-differs.
       - alert: FencepostTokensUnprotected
         expr: max by (job) (fencepost_tokens_unprotected{job="fencepost"}) > 0
         for: 5m
@@ -64,7 +64,7 @@ groups:
         annotations:
           summary: tokens could repeat after a loss of data, despite --tokens-above now
           description: Tokens are ahead of a node's clock, or the clock shows a date that can't be right. Locks still work, but tokens could be reused if you lose the data or restore a backup.
-          runbook: Run `fencepost cluster status`, and correct any wrong clock. If the warning remains, follow docs/operate/backup.md#if-the-protection-is-off.
+          runbook: Run `fencepost cluster status`, and correct any wrong clock. If the warning remains, follow docs/operate/token-safety.md#if-the-protection-is-off.
       - alert: FencepostClientErrors
         expr: sum by (job, code) (rate(fencepost_error_replies_total{job="fencepost",code=~"CLUSTERDOWN|UNCERTAIN|OOM"}[2m])) > 0
         for: 5m
@@ -135,6 +135,15 @@ groups:
           summary: the TLS certificate of {{ $labels.instance }} has expired
           description: A node's TLS certificate has expired, so new connections to that node fail.
           runbook: Replace the certificate as described in docs/operate/tls.md. You don't need to restart the node.
+      - alert: FencepostPeerHandshakeFails
+        expr: max by (job) (fencepost_tls_peer_handshakes_failing{job="fencepost"}) > 0
+        for: 2m
+        labels:
+          severity: ticket
+        annotations:
+          summary: new TLS connections between the nodes fail
+          description: Some nodes reject each other's certificates. Locks still work over the open connections, but a node that restarts or loses a connection can't rejoin.
+          runbook: Don't restart any node. Run `fencepost cluster status` to see the error, and install working files. See docs/operate/tls.md#if-a-certificate-is-refused.
       - alert: FencepostLongWait
         expr: fencepost_lock_longest_wait_seconds{job="fencepost"} > 600
         for: 1m

@@ -92,7 +92,7 @@ groups:
             locks whose expiry is a Unix time expire early.
           runbook: >-
             Run `fencepost cluster status` to see the difference. If the clock is far ahead, stop
-            that node until you have corrected it. See docs/operate/backup.md#if-a-clock-differs.
+            that node until you have corrected it. See docs/operate/token-safety.md#if-a-clock-differs.
 
       - alert: FencepostTokensUnprotected
         # Names no node: while a leader's clock is fast, the correct nodes report this.
@@ -107,7 +107,7 @@ groups:
             still work, but tokens could be reused if you lose the data or restore a backup.
           runbook: >-
             Run `fencepost cluster status`, and correct any wrong clock. If the warning remains,
-            follow docs/operate/backup.md#if-the-protection-is-off.
+            follow docs/operate/token-safety.md#if-the-protection-is-off.
 
       - alert: FencepostClientErrors
         # The window is much shorter than `for`, so errors that have stopped don't page.
@@ -224,6 +224,21 @@ groups:
           runbook: >-
             Replace the certificate as described in docs/operate/tls.md. You don't need to restart
             the node.
+
+      - alert: FencepostPeerHandshakeFails
+        # `for` leaves time for new files to reach all nodes.
+        expr: max by (job) (fencepost_tls_peer_handshakes_failing) > 0
+        for: 2m
+        labels:
+          severity: ticket
+        annotations:
+          summary: 'new TLS connections between the nodes fail'
+          description: >-
+            Some nodes reject each other's certificates. Locks still work over the open connections,
+            but a node that restarts or loses a connection can't rejoin.
+          runbook: >-
+            Don't restart any node. Run `fencepost cluster status` to see the error, and install
+            working files. See docs/operate/tls.md#if-a-certificate-is-refused.
 
       - alert: FencepostLongWait
         expr: fencepost_lock_longest_wait_seconds > 600

@@ -3,6 +3,7 @@ import path from 'node:path';
 import { ByteReader, ByteWriter } from '../base/byte-codec.ts';
 import { crc32c } from '../base/crc32c.ts';
 import type { FencepostError } from '../base/errors.ts';
+import { lastErrorsField, withLastError } from '../base/last-error.ts';
 import { limits } from '../base/limits.ts';
 import type { Log } from '../base/log.ts';
 import { protocolVersions } from '../base/versions.ts';
@@ -128,6 +129,7 @@ export interface BootstrapOptions {
   readonly peers: ReadonlyMap<number, string>;
   /** See `ClusterOptions`. */
   readonly onlyJoins?: boolean;
+  readonly wasMember?: boolean;
   readonly log: Log;
   readonly disk?: Disk;
   /** Lets the simulator replace the random ids. */
@@ -141,6 +143,10 @@ export interface BootstrapOptions {
 export interface WaitingNode {
   /** Requests a new cluster whose tokens are above `tokensAbove`. */
   requestCluster(tokensAbove: number): void;
+  /** Whether this machine has held a cluster, and no member of one has connected. */
+  readonly hasLostCluster: boolean;
+  /** Lets a machine that has held a cluster take part in creating another. */
+  startOver(): void;
   /** Returns why the node isn't serving yet. */
   reasonToWait(): string;
   /** What the operator can do about it. */
@@ -165,6 +171,7 @@ export class Bootstrap implements WaitingNode {
   #isSettled = false;
   /** Whether members have had enough time to connect to this node. */
   #mayCreate: boolean;
+  #wasMember: boolean;
   #incarnation: number;
   #founding: Founding | undefined;
   /** Set once an operator has asked for a new cluster. */
@@ -176,6 +183,7 @@ export class Bootstrap implements WaitingNode {
   readonly #members = new Set<number>();
   #reconnect: () => void = () => undefined;
   #isLinked: (nodeId: number) => boolean = () => false;
+  #findLastError: (nodeId: number) => string | undefined = () => undefined;
   #resolve: (entry: Entry) => void = () => undefined;
   #reject: (reason: FencepostError) => void = () => undefined;
 
@@ -187,6 +195,8 @@ export class Bootstrap implements WaitingNode {
     this.#claim = randomId();
     this.#incarnation = incarnation;
     this.#mayCreate = options.waitsForMembers !== true;
+    // A founding record shows that the operator has already asked to start over.
+    this.#wasMember = options.wasMember === true && findFounding(folder, disk) === undefined;
     this.#founding = this.#mayFound ? findFounding(folder, disk) : undefined;
     this.result = new Promise((resolve, reject) => {
       this.#resolve = resolve;
@@ -198,8 +208,11 @@ export class Bootstrap implements WaitingNode {
   }
 
   /** Starts the bootstrap once the transport is open. */
-  begin(port: Pick<Transport, 'isUp'> & { readonly reconnect: () => void }): void {
+  begin(
+    port: Pick<Transport, 'isUp' | 'findLastError'> & { readonly reconnect: () => void },
+  ): void {
     this.#isLinked = (nodeId) => port.isUp(nodeId);
+    this.#findLastError = (nodeId) => port.findLastError(nodeId);
     this.#reconnect = port.reconnect;
     this.#maybeFound();
   }
@@ -273,8 +286,19 @@ export class Bootstrap implements WaitingNode {
     if (reason !== undefined) this.#reject(reason);
   }
 
+  get hasLostCluster(): boolean {
+    return this.#wasMember && this.#mayCreate && this.#members.size === 0;
+  }
+
+  startOver(): void {
+    if (this.#isSettled || !this.#wasMember) return;
+    this.#wasMember = false;
+    this.#reconnect();
+    this.#maybeFound();
+  }
+
   requestCluster(tokensAbove: number): void {
-    if (this.#isSettled) return;
+    if (this.#isSettled || this.#wasMember) return;
     if (this.#tokensAbove !== undefined && this.#tokensAbove >= tokensAbove) return;
     this.#tokensAbove = tokensAbove;
     const isCreator = this.#options.nodeId === this.#creator;
@@ -287,15 +311,22 @@ export class Bootstrap implements WaitingNode {
 
   reasonToWait(): string {
     if (this.#members.size > 0) {
-      const [reason = 'it has no leader, or is not reachable'] = this.#refusals.values();
+      const state = withLastError(
+        'it has no leader, or is not reachable',
+        this.#findError(this.#members),
+      );
+      const [reason = state] = this.#refusals.values();
       return `joining the cluster of node ${[...this.#members].join(', ')}: ${reason}`;
     }
-    if (!this.#mayFound) return 'waiting for a member of the cluster that this node belongs to';
+    if (!this.#mayFound) {
+      const state = 'waiting for a member of the cluster that this node belongs to';
+      return withLastError(state, this.#findError(this.#others));
+    }
     const missing = this.#missing().map((nodeId) => {
       const isLinked = this.#waiting.has(nodeId) && this.#isLinked(nodeId);
       const state = isLinked
         ? 'belongs to a cluster, but has lost its data (or has --join yes)'
-        : 'not reachable';
+        : withLastError('not reachable', this.#findLastError(nodeId));
       const reason = this.#refusals.get(nodeId) ?? state;
       return `node ${nodeId} at ${this.#options.peers.get(nodeId)}: ${reason}`;
     });
@@ -305,13 +336,21 @@ export class Bootstrap implements WaitingNode {
   }
 
   get advice(): string {
-    if (this.#members.size > 0) return 'if that cluster no longer exists, restart this node';
-    if (!this.#mayFound) return 'start the other members of the cluster';
+    if (this.#members.size > 0)
+      return `if that cluster no longer exists, restart this node; ${restoreAdvice}`;
+    const hasFormerMember = [...this.#waiting.values()].some(({ waiting }) => !waiting?.mayFound);
+    if (!this.#mayFound || hasFormerMember)
+      return `start the other members of the cluster; ${restoreAdvice}`;
     if (this.#requested !== undefined || this.#founding !== undefined) {
       return 'the nodes will create the cluster as soon as all of them are ready';
     }
     const create = 'to create a new cluster, run "fencepost cluster init" on one node';
     return `${create}; to keep the data of a single node, run "fencepost grow" there instead`;
+  }
+
+  #findError(nodeIds: Iterable<number>): string | undefined {
+    const nodes = [...nodeIds].map((id) => ({ nodeId: id, lastError: this.#findLastError(id) }));
+    return lastErrorsField(nodes).lastErrors;
   }
 
   get #creator(): number {
@@ -324,7 +363,7 @@ export class Bootstrap implements WaitingNode {
    */
   get #mayFound(): boolean {
     const { clusterId, nodeId, peers, onlyJoins = false } = this.#options;
-    return clusterId === '' && peers.has(nodeId) && !onlyJoins;
+    return clusterId === '' && peers.has(nodeId) && !onlyJoins && !this.#wasMember;
   }
 
   /** The highest `tokensAbove` requested on any node; undefined if no cluster was requested. */
@@ -427,6 +466,9 @@ export class Bootstrap implements WaitingNode {
   }
 }
 
+const restoreAdvice =
+  'if most members have lost their data, see docs/operate/recover.md#a-majority-is-lost-for-good';
+
 /** Refusals that come only from members of a cluster that this node may join. */
 const joinCodes = new Set<string>([
   refusalCode.notReady,
@@ -488,7 +530,7 @@ export async function openEntrance(options: EnterOptions): Promise<Entrance> {
       learn(hello);
     },
     onRefused: (nodeId, refusal) => bootstrap.refused(nodeId, refusal),
-    // Peers that are down or still starting are normal here, but a slow step must be named.
+    // Peers that are down or still starting are normal here, unlike slow steps and TLS errors.
     log: (message, details) => {
       if (isOpen) options.log(message, details, 'debug');
     },
@@ -510,7 +552,11 @@ export async function openEntrance(options: EnterOptions): Promise<Entrance> {
   const enter = async (): Promise<Entry> => {
     try {
       transport.setPeers(dialled());
-      bootstrap.begin({ isUp: (nodeId) => transport.isUp(nodeId), reconnect });
+      bootstrap.begin({
+        isUp: (nodeId) => transport.isUp(nodeId),
+        findLastError: (nodeId) => transport.findLastError(nodeId),
+        reconnect,
+      });
       return await bootstrap.result;
     } finally {
       await close();

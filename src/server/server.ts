@@ -31,7 +31,7 @@ import { Monitors } from './monitors.ts';
 import type { OpenFiles } from './open-files.ts';
 import type { CertificateFiles } from './tls.ts';
 import { Tracking } from './tracking.ts';
-import { createUsers } from './users.ts';
+import { createUsers, UsersFileWatch } from './users.ts';
 
 interface ServerOptions {
   readonly config: Config;
@@ -62,6 +62,7 @@ export class Server implements ServerPort {
   readonly redisVersion: ByteString;
   readonly clusterEnabled: string;
   readonly users: Users;
+  readonly usersFile: UsersFileWatch;
   readonly discovery: Discovery;
   isEphemeral = false;
   uniqueOwners: ServerPort['uniqueOwners'];
@@ -79,7 +80,7 @@ export class Server implements ServerPort {
     const { sessions } = this;
     const status = (): NodeStatus => node.running?.status() ?? emptyStatus;
     this.#node = node;
-    this.#singleNode = singleNodeView(status, fencepostVersion);
+    this.#singleNode = singleNodeView(status, fencepostVersion, () => this.usersFile.state);
     const onDropped = (subscribers: Iterable<SessionPort>): void => {
       this.missedMessages.add(subscribers);
       this.observer.messageDropped();
@@ -102,6 +103,7 @@ export class Server implements ServerPort {
       this.guardedLocks = findSettingMatcher('guard-locks', options);
     });
     this.users = createUsers(config);
+    this.usersFile = new UsersFileWatch(this.users, log);
     const monotonicMs = (): number => performance.now();
     this.discovery = new Discovery({ config, log, view: () => this.cluster, monotonicMs });
     this.config = {
@@ -214,9 +216,16 @@ export function noClusterReply(waiting: WaitingNode): Reply {
   return ownError('unavailable', `CLUSTERDOWN ${waiting.reasonToWait()}; ${waiting.advice}`);
 }
 
+const WAS_MEMBER = error(
+  'ERR this machine has held a cluster, and an empty one would grant its locks again; restore a ' +
+    'backup with "fencepost cluster setup --restore", or add --start-over once no lock is in use',
+);
+
 /** Operators can only ask a node without a cluster to create one. */
 function administerWaiting(waiting: WaitingNode, request: AdminRequest): Reply {
   if (request.kind !== 'init') return noClusterReply(waiting);
+  if (request.startsOver) waiting.startOver();
+  if (waiting.hasLostCluster) return WAS_MEMBER;
   waiting.requestCluster(request.tokensAbove);
   return error(`TRYAGAIN ${waiting.reasonToWait()}; ${waiting.advice}`);
 }

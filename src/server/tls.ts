@@ -11,11 +11,19 @@ import type { Logger } from 'pino';
 import { type ByteString, byteStringOfText } from '../base/byte-string.ts';
 import { FencepostError, messageOf } from '../base/errors.ts';
 import { type Config, noClientCertificates, setFailure } from '../config/config.ts';
-import { certificatesIn, type FileContent, parseTlsFiles } from '../config/pem-files.ts';
+import {
+  certificatesIn,
+  type FileContent,
+  fingerprintOf,
+  parseTlsFiles,
+} from '../config/pem-files.ts';
 import { forFlag } from '../config/secret-files.ts';
 import type { ErrorReply } from '../resp/reply.ts';
 import type { Certificates, TlsAcceptorOptions } from '../transport/tls-acceptor.ts';
+import { type CertificateFailure, tryWithItself } from '../transport/tls-trial.ts';
 import type { PeerTls } from '../transport/types.ts';
+
+export const certificateAdvice = 'see docs/operate/tls.md#if-a-certificate-is-refused';
 
 /** How often to check whether the certificate files have changed. */
 const checkMs = 2_000;
@@ -43,6 +51,7 @@ export class CertificateFiles implements Certificates {
   /** All servers that use the certificates. */
   readonly #servers: Server[] = [];
   #loaded: Loaded;
+  #reloadCount = 0;
   #timer: NodeJS.Timeout | undefined;
   #isStopped = false;
   /** Why changed files couldn't be loaded, and how often in a row. */
@@ -68,9 +77,22 @@ export class CertificateFiles implements Certificates {
     return this.#loaded.context;
   }
 
+  get options(): SecureContextOptions {
+    return this.#loaded.options;
+  }
+
+  get reloadCount(): number {
+    return this.#reloadCount;
+  }
+
   /** When the certificate or one of its issuers expires, in ms since 1970. */
   get expiresAtMs(): number {
     return this.#loaded.expiresAtMs;
+  }
+
+  /** Lets `cluster apply` check that the node has loaded the folder's files. */
+  get fingerprint(): string {
+    return fingerprintOf(this.#loaded.options);
   }
 
   /** When it is time to replace the certificate. */
@@ -134,6 +156,7 @@ export class CertificateFiles implements Certificates {
     if (!isSame) this.#loaded = load(files);
     this.#problem.count = 0;
     if (isSame) return;
+    this.#reloadCount += 1;
     for (const server of this.#servers) server.setSecureContext(this.#loaded.options);
     this.#warnedAtMs = Number.NEGATIVE_INFINITY;
     this.#log.info({ expires: new Date(this.expiresAtMs) }, 'loaded the changed TLS certificates');
@@ -181,6 +204,16 @@ function load(files: readonly FileContent[]): Loaded {
  * @throws FencepostError `BAD_OPTION` if a file is missing or can't be used, or settings conflict
  */
 export function openCertificates(config: Config, log: Logger): CertificateFiles | undefined {
+  const paths = findCertificatePaths(config);
+  return paths && new CertificateFiles(paths, log);
+}
+
+/**
+ * Returns the paths of the certificate, its key and, optionally, the authorities.
+ *
+ * @throws FencepostError `BAD_OPTION` if a setting is missing, or settings conflict
+ */
+export function findCertificatePaths(config: Config): readonly string[] | undefined {
   const cert = config.text('tls-cert-file');
   const key = config.text('tls-key-file');
   const ca = config.text('tls-ca-cert-file');
@@ -201,7 +234,37 @@ export function openCertificates(config: Config, log: Logger): CertificateFiles 
   if (clientCertificatesOf(config) !== 'none') {
     require(ca, 'tls-ca-cert-file', 'set it, or --tls-auth-clients no to accept all clients');
   }
-  return new CertificateFiles(ca === '' ? [cert, key] : [cert, key, ca], log);
+  return ca === '' ? [cert, key] : [cert, key, ca];
+}
+
+/**
+ * Keeps a node without data from waiting for peers that it can never reach.
+ *
+ * @throws FencepostError `BAD_OPTION` if two nodes with these files couldn't connect
+ */
+export async function checkPeerCertificates(
+  config: Config,
+  certificates: Certificates | undefined,
+): Promise<void> {
+  const hasPeers = config.text('peers').includes(',');
+  if (certificates === undefined || config.text('tls-cluster') !== 'yes' || !hasPeers) return;
+  const failure = await tryWithItself(certificates, 'required');
+  // This machine's clock may be a little behind that of the signer.
+  if (failure === undefined || failure.code === 'CERT_NOT_YET_VALID') return;
+  const result = `nodes can't connect with ${findCertificatePaths(config)?.join(', ')}`;
+  throw new FencepostError('BAD_OPTION', `${result}: the ${failure.text}; ${certificateAdvice}`);
+}
+
+/** Loads the files as a node would, and returns why a handshake with them fails. */
+export async function tryCertificateFiles(
+  files: readonly FileContent[],
+  clientCertificates: TlsAcceptorOptions['clientCertificates'],
+): Promise<CertificateFailure | undefined> {
+  try {
+    return await tryWithItself(load(files), clientCertificates);
+  } catch (failure) {
+    return { text: `certificate can't be loaded: ${messageOf(failure)}` };
+  }
 }
 
 /** Returns whether and how clients that use TLS have to send a certificate. */

@@ -61,7 +61,9 @@ export const nightlyFiles = [
   // TLS between nodes, and pasted commands: `transport/tls` and `cli/quick-start`.
   'test/system/production.test.ts',
   'test/system/production-grow.test.ts',
+  'test/system/production-recovery.test.ts',
   'test/system/tls.test.ts',
+  'test/system/changed-files.test.ts',
   'test/system/docs.test.ts',
   'test/cli/cron.test.ts',
   'test/server/tls-recipe.test.ts',

@@ -2,7 +2,7 @@ import { setTimeout as sleep } from 'node:timers/promises';
 import { type ClusterStatus, clusterStatusOf, nodeSummaryOf } from '../../client/cluster-status.ts';
 import { hasOnePartition, nameNodes } from '../../commands/server/cluster-view.ts';
 import { formatDuration } from '../duration.ts';
-import { exitCodes } from '../exit-codes.ts';
+import { exitCodes, lostMajorityAdvice } from '../exit-codes.ts';
 import { formatTable } from '../output.ts';
 import { type Answer, type CallOptions, sendCommand } from '../send-command.ts';
 
@@ -29,7 +29,10 @@ export async function showCluster(
   const isTerminal = options.output.isTTY === true;
   options.output.write(json ? statusJson(status) : statusText(status, isTerminal));
   if (status.state === 'ok') return exitCodes.done;
-  return status.state.startsWith('degraded') ? exitCodes.degraded : exitCodes.leaderless;
+  if (status.state.startsWith('degraded')) return exitCodes.degraded;
+  const downCount = status.nodes.filter(({ state }) => state === 'down').length;
+  if (!json && downCount * 2 >= status.nodes.length) options.writeError(lostMajorityAdvice);
+  return exitCodes.leaderless;
 }
 
 const statusPollMs = 500;
@@ -133,6 +136,7 @@ function statusJson(status: ClusterStatus): string {
     nodes: status.nodes.map((node) => ({
       ...nodeSummaryOf(node),
       wantedRole: node.wanted ?? null,
+      lastError: node.error,
     })),
     partitions,
   });
@@ -147,7 +151,7 @@ function statusText(status: ClusterStatus, isTerminal: boolean): string {
   const isShort = hasOnePartition(partitions) && isTerminal;
   const tables = `${nodeTable(status, isShort)}\n${partitionTable(partitions, isShort)}`;
   const notes = `${redlockLines(status)}${waitingLines(partitions)}${warningLines(status)}`;
-  return `${summary}\n\n${tables}${notes}`;
+  return `${summary}\n\n${tables}${errorLines(status)}${notes}`;
 }
 
 /** The suffix shown after a node's current role while the role is changing. */
@@ -188,6 +192,13 @@ function partitionTable(partitions: ClusterStatus['partitions'], isShort: boolea
   );
 }
 
+function errorLines({ nodes }: ClusterStatus): string {
+  const lines = nodes.flatMap(({ id, error }) =>
+    error === undefined ? [] : `last error with node ${id}: ${error}\n`,
+  );
+  return lines.length === 0 ? '' : `\n${lines.join('')}`;
+}
+
 /** Returns the addresses to paste into a Redlock library, if any voter has that port. */
 function redlockLines({ nodes }: ClusterStatus): string {
   const voters = nodes.filter(({ role }) => role !== 'learner');
@@ -212,11 +223,11 @@ function waitingLines(partitions: ClusterStatus['partitions']): string {
 }
 
 /** These don't change the exit code: a rolling change of a setting waits for it after each node. */
-function warningLines({ differingSettings, clockWarning, tokenWarning }: ClusterStatus): string {
+function warningLines(status: ClusterStatus): string {
+  const { differingSettings, clockWarning, tokenWarning, usersWarning } = status;
   const lines = [
     ...differingSettings.map(({ name, values }) => `${name} differs: ${values}`),
-    ...(clockWarning === undefined ? [] : [clockWarning]),
-    ...(tokenWarning === undefined ? [] : [tokenWarning]),
+    ...[clockWarning, tokenWarning, usersWarning].filter((text) => text !== undefined),
   ].map((text) => `warning: ${text}\n`);
   return lines.length === 0 ? '' : `\n${lines.join('')}`;
 }
