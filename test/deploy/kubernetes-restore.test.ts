@@ -16,7 +16,9 @@ test("the restore script reads a backup's users, without the password of require
   const folder = fs.mkdtempSync(join(tmpdir(), 'fencepost-'));
   onTestFinished(() => fs.rmSync(folder, { recursive: true }));
   const server = await startServer();
-  onTestFinished(() => server.stop());
+  onTestFinished(async () => {
+    await server.stop();
+  });
   const client = await Connection.open(server.port);
   await client.send('CONFIG', 'SET', 'requirepass', 'secret');
   await client.send('ACL', 'SETUSER', 'app', 'on', '>password', '~app:*', '+@lock');
