@@ -3,7 +3,7 @@ import { readFileSync, statSync } from 'node:fs';
 import { readFile } from 'node:fs/promises';
 import type { Logger } from 'pino';
 import { type ByteString, byteStringOfText, bytesOf } from '../base/byte-string.ts';
-import { BadOptionsError, FencepostError, messageOf } from '../base/errors.ts';
+import { assert, BadOptionsError, FencepostError, messageOf } from '../base/errors.ts';
 import { limits } from '../base/limits.ts';
 import { decodeText, encodeText } from '../base/lossless-text.ts';
 import { decodeSavedText, placeOf } from '../base/saved-text.ts';
@@ -15,7 +15,9 @@ import { FIRST_USER } from '../commands/users/user.ts';
 import { type AclFile, parseAclLines, type UserMap, Users } from '../commands/users/users.ts';
 import type { Config } from '../config/config.ts';
 import type { ConnectionServices } from '../connection/connection.ts';
+import { decodeEffects, type Effect } from '../keyspace/effect.ts';
 import type { RunningNode } from '../node/node.ts';
+import type { Partition } from '../partition/partition.ts';
 import type { Worker } from '../scheduler/work-queue.ts';
 import { replaceFile } from '../store/replace-file.ts';
 
@@ -231,12 +233,18 @@ async function waitForUsers(
   { server: { users }, registry }: ConnectionServices,
   onCurrent: () => void,
 ): Promise<void> {
+  const [meta] = node.partitions;
+  assert(meta !== undefined, 'a node has partition 0');
   users.isCurrent = false;
   await new Promise<void>((resolve) => {
-    const timer = setTimeout(resolve, limits.usersWaitMs);
+    const timer = setTimeout(() => {
+      users.follow(meta.keyspace.committed, unappliedEffects(meta));
+      resolve();
+    }, limits.usersWaitMs);
     const ask = (): void => {
       node.router.catchUp(0, (failure) => {
         if (failure !== undefined) return void setTimeout(ask, retryMs).unref();
+        users.follow(meta.keyspace.committed);
         for (const session of registry.all()) {
           const { account, authenticated, passwordHash } = session;
           const lacksPassword = passwordHash === '' && !account.user.noPassword;
@@ -250,6 +258,17 @@ async function waitForUsers(
     };
     ask();
   });
+}
+
+/**
+ * Without a leader, a restarted node applies nothing after its checkpoint, which may have passwords
+ * that were revoked long ago.
+ */
+function unappliedEffects({ raft, appliedIndex }: Partition): readonly Effect[] {
+  const entries = raft.findEntriesAfter(appliedIndex, Infinity) ?? [];
+  return entries.flatMap(({ kind, payload }) =>
+    kind === 'effects' ? [...decodeEffects(payload)] : [],
+  );
 }
 
 /** Redis reads the file at every start, so operators expect a restart to apply their changes. */

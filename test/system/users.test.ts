@@ -1,4 +1,4 @@
-import { afterAll, beforeAll, expect, test } from 'vitest';
+import { afterAll, beforeAll, expect, onTestFinished, test } from 'vitest';
 import type { Connection } from '../harness/connection.ts';
 import { eventually } from '../harness/eventually.ts';
 import { NodeGroup } from '../harness/node-group.ts';
@@ -69,4 +69,23 @@ test('a node that starts without a majority refuses clients without a password',
     expect(String(await group.ask(3, ...command))).toMatch(/NOAUTH|CLUSTERDOWN/);
   }
   expect(String(await group.ask(3, 'AUTH', 'bob', '1'))).toMatch(/CLUSTERDOWN/);
+});
+
+test('a node that restarts without a majority has the latest users in its log', {
+  tags: 'nightly',
+}, async () => {
+  const own = await NodeGroup.start();
+  onTestFinished(() => own.stop());
+  const rules = Array.from({ length: 300 }, (_, at) => `~prefix:${at}`);
+  for (const name of ['kept', 'gone'])
+    await own.ask(3, 'ACL', 'SETUSER', name, 'on', '>old', ...rules);
+  // A backup writes a checkpoint, which then has the old passwords.
+  await own.ask(3, 'FENCEPOST', 'BACKUP');
+  await own.end(1, 'SIGKILL');
+  expect(await own.ask(3, 'ACL', 'SETUSER', 'kept', '<old', '>new')).toBe('OK');
+  expect(await own.ask(3, 'ACL', 'DELUSER', 'gone')).toBe(1);
+  for (const id of [2, 3]) await own.end(id, 'SIGKILL');
+  own.launch(3);
+  await expect.poll(() => own.ask(3, 'AUTH', 'kept', 'new')).toBe('OK');
+  for (const name of ['kept', 'gone']) expect(await own.ask(3, 'AUTH', name, 'old')).not.toBe('OK');
 });

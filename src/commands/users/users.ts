@@ -2,6 +2,7 @@ import { type ByteString, copyPrefix } from '../../base/byte-string.ts';
 import { assert } from '../../base/errors.ts';
 import { limits } from '../../base/limits.ts';
 import type { CommittedState } from '../../keyspace/committed-state.ts';
+import type { Effect } from '../../keyspace/effect.ts';
 import type { Keyspace } from '../../keyspace/keyspace.ts';
 import { defaultUserName, NEVER } from '../../keyspace/lease.ts';
 import type { SessionPort } from '../context.ts';
@@ -194,9 +195,14 @@ export class Users {
   }
 
   /** Follows the replica of partition 0. */
-  follow(committed: Pick<CommittedState, 'list'>): void {
+  follow(committed: Pick<CommittedState, 'list'>, later: readonly Effect[] = []): void {
     const stored = new Map<ByteString, ByteString>();
     for (const { key, value } of committed.list(userDb)) stored.set(key, value);
+    for (const effect of later) {
+      if (effect.kind === 'put' && effect.lease.db === userDb)
+        stored.set(effect.lease.key, effect.lease.value);
+      else if (effect.kind === 'delete' && effect.db === userDb) stored.delete(effect.key);
+    }
     const isSame =
       stored.size === this.#stored.size &&
       [...stored].every(([name, text]) => this.#stored.get(name) === text);
