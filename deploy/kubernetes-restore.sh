@@ -37,6 +37,7 @@ field() { kube get statefulset "$name" --show-managed-fields -o "jsonpath=$1"; }
 delete_pod() { kube delete "pod/$pod" "pvc/$pod-data" --ignore-not-found --timeout 2m >/dev/null; }
 in_pod() { kube exec "$pod" -c fencepost -- "$@"; }
 upload() { kube exec -i "$pod" -c fencepost -- sh -c "cat > /upload/$1"; }
+has_users() { grep -aq '^user ' "$users"; }
 fail() { printf '%s\n' "$1" >&2 && exit 1; }
 
 delete_claim() {
@@ -112,8 +113,10 @@ choose_users() {
   fi
   [ -s "$users" ] || kube get secret "$record" --ignore-not-found \
     -o 'go-template={{with .data.users}}{{base64decode .}}{{end}}' >"$users"
-  if [ -s "$users" ]; then
+  if has_users; then
     head -n 1 "$users" | sed 's/^# \(.*\)/Keeping \1./'
+  elif [ -s "$users" ]; then
+    echo "This cluster has never stored users, so it gets the backup's users, if there are any."
   else
     warning="WARNING: The current users are unknown, so the restore brings back the backup's users, including
 retired passwords. Afterwards, repeat every ACL SETUSER and ACL DELUSER since the backup."
@@ -123,7 +126,7 @@ retired passwords. Afterwards, repeat every ACL SETUSER and ACL DELUSER since th
 }
 
 restore_in_pod() {
-  if [ -s "$users" ]; then
+  if has_users; then
     upload users <"$users"
     set -- --aclfile /upload/users
   fi
@@ -227,7 +230,7 @@ count_down "$seconds"
 echo '5. Starting the cluster.'
 kube scale statefulset "$name" --replicas "$count"
 outcome="The backup is restored, but the pods aren't ready yet. Their logs say why."
+kube delete secret "$record" >/dev/null
 kube rollout status statefulset "$name" --timeout 10m
 outcome='The backup is restored, and the cluster is ready.'
-kube delete secret "$record" >/dev/null
 forget_scaling

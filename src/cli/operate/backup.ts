@@ -12,6 +12,7 @@ import { diskError, nodeDisk } from '../../store/platform.ts';
 import { publishDraft } from '../../store/replace-file.ts';
 import { chooseNode, closeAfter, type NodeFailure } from '../choose-node.ts';
 import { formatTable, type Output } from '../output.ts';
+import { shellWord } from '../setup/settings.ts';
 
 /**
  * `fencepost backup FILE`: copies the data of a running server to a file, or to the standard output
@@ -32,7 +33,20 @@ export async function backup(
   }
   if (file === '-') return;
   const { size: bytes } = fs.statSync(file);
-  output.print({ file, bytes }, `saved ${bytes} bytes to ${file}`);
+  const note = typeof source === 'string' ? folderNote + restoreAdvice(file) : '';
+  output.print({ file, bytes }, `saved ${bytes} bytes to ${file}${note}`);
+}
+
+const folderNote =
+  "\nThe backup's time is when this node last ran. " +
+  "Changes that hadn't reached it are missing.";
+
+export function restoreAdvice(file: string): string {
+  return (
+    `\nNext, run "fencepost cluster setup --restore ${shellWord(file)}" in the cluster's ` +
+    'folder. Add --wait with the longest TTL of your locks, and the addresses of the surviving ' +
+    'and the new machines.'
+  );
 }
 
 const survivorsAdvice = '; if most of the nodes are lost for good, add --from-survivors';

@@ -1,6 +1,6 @@
 import fs from 'node:fs';
 import { FencepostError, messageOf } from '../../base/errors.ts';
-import { ReplyError } from '../../client/errors.ts';
+import { ClusterDownError, ReplyError } from '../../client/errors.ts';
 import { type ClientOptions, readSettings } from '../../client/settings.ts';
 import { SYNTAX_ERROR } from '../../commands/arguments.ts';
 import {
@@ -13,8 +13,7 @@ import {
 import { type Candidate, chooseNode } from '../choose-node.ts';
 import { withLoginHint, writeError } from '../exit-codes.ts';
 import type { Output } from '../output.ts';
-import { shellWord } from '../setup/settings.ts';
-import { download, pieceMsDefault, saveBackup } from './backup.ts';
+import { download, pieceMsDefault, restoreAdvice, saveBackup } from './backup.ts';
 
 /** Most of the listed machines are expected to be silent. */
 const connectMsDefault = 10_000;
@@ -40,7 +39,9 @@ export async function backUpSurvivors(
   const leftOut = results.filter((result) => 'reason' in result);
   for (const { address, reason } of leftOut) writeError(`no data from ${address}: ${reason}`);
   if (survivors.length === 0) {
-    const advice = 'start the surviving nodes, or stop one and use --from-folder on its machine';
+    const advice =
+      'start the surviving nodes, or stop one, and use ' +
+      '"--from-folder /var/lib/fencepost" on its machine';
     throw new FencepostError('NO_REPLY', `no node has provided its data; ${advice}`);
   }
   const combination = combine(survivors);
@@ -58,12 +59,9 @@ export async function backUpSurvivors(
   if (file === '-') return void process.stderr.write(`${report}\n`);
   const bytes = pieces.reduce((total, piece) => total + piece.length, 0);
   const time = new Date(createdAtMs).toISOString();
-  const next =
-    `\nTo continue, run "fencepost cluster setup --restore ${shellWord(file)}", followed by the ` +
-    'addresses of the surviving and the new machines.';
   output.print(
     { file, bytes, complete: isComplete, time, sources, leftOut },
-    `saved ${bytes} bytes to ${file}\n${report}${isComplete ? '' : next}`,
+    `saved ${bytes} bytes to ${file}\n${report}${isComplete ? '' : restoreAdvice(file)}`,
   );
 }
 
@@ -93,6 +91,8 @@ function findEarlier(file: string): Survivor | undefined {
 function reasonOf(failure: unknown): string {
   const isOld = failure instanceof ReplyError && failure.message === SYNTAX_ERROR.text;
   if (isOld) return 'its release lacks this option; stop the node, and install this release there';
+  // The advice of an empty node, after the semicolon, is meant for a new cluster.
+  if (failure instanceof ClusterDownError) return failure.message.replace(/;.*/, '');
   return withLoginHint(messageOf(failure));
 }
 

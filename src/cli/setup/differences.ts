@@ -147,7 +147,7 @@ export function nodeDifferences(target: Target, view: NodeView): readonly string
   const { id, host } = view.member;
   if (view.kind !== 'report') return [`node ${id} at ${host}: ${view.reason}`];
   const { status, settings, fingerprint } = view;
-  const differences = [status.usersWarning ?? []].flat();
+  const differences = status.usersWarning ? [`${status.usersWarning}, or ${installAdvice}`] : [];
   if (status.state !== 'ok') differences.push(`the cluster's state is: ${status.state}`);
   const { version = fencepostVersion } = status.nodes.find((node) => node.id === status.node) ?? {};
   if (version !== fencepostVersion) {

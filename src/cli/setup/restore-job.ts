@@ -62,7 +62,12 @@ export async function findRestoreJob(
   const time = new Date(saved.savedAtMs).toISOString();
   const report = [
     `The backup is from cluster ${saved.clusterId} at ${time}. Keys: ${keyCount}.`,
-    `The restore stops all nodes, and waits ${formatSeconds(seconds)} for the old leases.`,
+    'The restore stops all nodes, and discards every later change, even if the cluster is healthy.',
+    `It waits ${formatSeconds(seconds)} for the locks that the backup lacks. ` +
+      "The backup's own locks then continue with their remaining time, and new tokens.",
+    ...(draft.has(`${jobFolder}/restored`)
+      ? ['Warning: the previous restore has already succeeded; this is another one.']
+      : []),
     ...(seconds < (longest?.seconds ?? 0) ? [`Warning: ${describeSuggestion(longest)}.`] : []),
     ...describeUserChanges(draft, saved, config),
   ];
@@ -98,7 +103,10 @@ function describeUserChanges(
 /** An earlier job must not run with installers that have changed since. */
 export function removeRestoreJob(draft: Draft): void {
   if (!draft.has(`${jobFolder}/plan.env`)) return;
-  if (!draft.has(`${jobFolder}/restored`)) writeError('warning: discarding an unfinished restore');
+  if (!draft.has(`${jobFolder}/restored`))
+    writeError(
+      'warning: discarding an unfinished restore; nodes that it has emptied need another --restore',
+    );
   draft.remove(jobFolder);
 }
 

@@ -44,6 +44,11 @@ export function readNodeSettings(draft: Draft): NodeSettings {
     if (!values.has(name) || (name === 'dir' && values.get(name) === dataFolder)) continue;
     throw refusal(`'${name}' in ${configFile} would have no effect, so remove it: ${reason}`);
   }
+  const ports = [...values].filter(([name, value]) => /(^|-)port$/.test(name) && value !== '0');
+  for (const [name, port] of ports) {
+    const other = ports.find((each) => each[0] !== name && each[1] === port);
+    if (other !== undefined) throw refusal(`'${name}' and '${other[0]}' can't both be ${port}`);
+  }
   return { config, values, files };
 }
 

@@ -84,6 +84,7 @@ async function update(
     ...describeMembers(known, members),
     `The certificate is valid until ${expiry.toISOString().slice(0, 10)}.`,
   ];
+  if (former.length > 0) report.push('Your applications and Prometheus need the new addresses.');
   if (job === undefined)
     return [...report, isNew ? firstSteps(members) : changeSteps(members, former)].join('\n');
   const lostHosts = [...new Set(former.map(({ host }) => host))].filter(
@@ -130,9 +131,10 @@ function changeSteps(members: readonly Member[], former: readonly Member[]): str
 }
 
 function restoreSteps(lostHosts: readonly string[]): string {
-  const risk = 'must never start again, because the old cluster could then grant the same locks';
+  const risk =
+    'could grant the same locks if they came back, so keep them off the network until erased';
   const warning = lostHosts.length > 0 ? `The nodes at ${lostHosts.join(', ')} ${risk}.\n` : '';
-  const title = 'Restore the cluster. After an interruption, repeat the same commands';
+  const title = 'Restore the cluster. After an interruption, repeat only these commands';
   return warning + step(title, [restoreCommand, `${loadVariables} && ${apply}`]);
 }
 

@@ -72,7 +72,7 @@ export async function withNode<Result>(
       }
       return await use(connection);
     }
-    throw new LoginError(`${rejection} ${loginAdvice}`);
+    throw new LoginError(`${rejection.replace(/\.$/, '')}. ${loginAdvice}`);
   } finally {
     clearTimeout(timer);
     connection.close();

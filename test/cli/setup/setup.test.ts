@@ -142,6 +142,11 @@ test("the installers know once the folder's own cluster exists", async () => {
   }
 });
 
+test('two ports need different numbers', async () => {
+  write('fencepost/fencepost.conf', read('fencepost/fencepost.conf').replace('8379', '7379'));
+  await expect(setUp(folder, [], {})).rejects.toThrow("can't both be 7379");
+});
+
 test('a prefix can neither add rules nor change an existing user', async () => {
   await expect(setUp(folder, [], { prefix: 'a +@all' })).rejects.toThrow('takes letters');
   await expect(setUp(folder, [], { prefix: 'other:' })).rejects.toThrow('edit the user app');
