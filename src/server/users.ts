@@ -12,7 +12,13 @@ import type { UsersFileState } from '../commands/server/cluster-view.ts';
 import { allCommands } from '../commands/table.ts';
 import { loadRequest } from '../commands/users/acl.ts';
 import { FIRST_USER } from '../commands/users/user.ts';
-import { type AclFile, parseAclLines, type UserMap, Users } from '../commands/users/users.ts';
+import {
+  type AclFile,
+  parseAclLines,
+  type UserMap,
+  Users,
+  userDb,
+} from '../commands/users/users.ts';
 import type { Config } from '../config/config.ts';
 import type { ConnectionServices } from '../connection/connection.ts';
 import { decodeEffects, type Effect } from '../keyspace/effect.ts';
@@ -238,12 +244,14 @@ async function waitForUsers(
   users.isCurrent = false;
   await new Promise<void>((resolve) => {
     const timer = setTimeout(() => {
-      users.follow(meta.keyspace.committed, unappliedEffects(meta));
+      users.unapplied = unappliedEffects(meta);
+      users.follow(meta.keyspace.committed);
       resolve();
     }, limits.usersWaitMs);
     const ask = (): void => {
       node.router.catchUp(0, (failure) => {
         if (failure !== undefined) return void setTimeout(ask, retryMs).unref();
+        users.unapplied = [];
         users.follow(meta.keyspace.committed);
         for (const session of registry.all()) {
           const { account, authenticated, passwordHash } = session;
@@ -266,8 +274,13 @@ async function waitForUsers(
  */
 function unappliedEffects({ raft, appliedIndex }: Partition): readonly Effect[] {
   const entries = raft.findEntriesAfter(appliedIndex, Infinity) ?? [];
-  return entries.flatMap(({ kind, payload }) =>
+  const effects = entries.flatMap(({ kind, payload }) =>
     kind === 'effects' ? [...decodeEffects(payload)] : [],
+  );
+  return effects.filter((effect) =>
+    effect.kind === 'put'
+      ? effect.lease.db === userDb
+      : effect.kind === 'delete' && effect.db === userDb,
   );
 }
 

@@ -21,10 +21,22 @@ describe.skipIf(process.platform !== 'linux')(
   () => {
     beforeAll(async () => {
       site = await Site.create();
-      for (const step of [1, 2, 3]) await site.paste(blocksOf(step).join(''));
+      await site.paste(blocksOf(1).join(''));
+      await site.paste(`echo 'user early off' >> fencepost/users.acl; ${setup}`);
+      await site.paste(blocksOf(2).join(''));
+      await site.paste("echo 'user late off' >> fencepost/users.acl");
+      await site.paste(blocksOf(3).join(''));
       await call('KLOCK kept keeper 3600000');
     });
     afterAll(() => site.remove());
+
+    test('knows which users it had at its creation', async () => {
+      expect(site.read('node-1/node.env')).toContain('has_cluster=true');
+      await call('ACL DELUSER early');
+      await expect(site.paste(apply)).rejects.toThrow("can't add user 'early'");
+      expect(await call('ACL USERS')).toContain('late');
+      await site.paste("sed -i '/^user early /d' fencepost/users.acl");
+    });
 
     test('revives no revoked password, but takes the other changes', async () => {
       await call('ACL SETUSER app resetpass');
@@ -86,7 +98,7 @@ describe.skipIf(process.platform !== 'linux')(
       );
       await site.on(3, blockWith('--from-folder', 'recover'));
       await site.install(
-        `cp ${site.pathOn(3, 'home/survivors.backup')} locks.backup; ${restore} --wait 0 10.0.0.3`,
+        `cp ${site.pathOn(3, 'home/node.backup')} locks.backup; ${restore} --wait 0 10.0.0.3`,
       );
       for (const number of [1, 2]) site.addMachine(number);
       await site.install(blocksOf(1).join(''));

@@ -88,4 +88,9 @@ test('a node that restarts without a majority has the latest users in its log', 
   own.launch(3);
   await expect.poll(() => own.ask(3, 'AUTH', 'kept', 'new')).toBe('OK');
   for (const name of ['kept', 'gone']) expect(await own.ask(3, 'AUTH', name, 'old')).not.toBe('OK');
+  const client = await own.connect(3);
+  await client.send('AUTH', 'kept', 'new');
+  await own.start(2);
+  await own.untilServing(3);
+  expect(await client.send('AUTH', 'kept', 'new')).toBe('OK');
 });

@@ -46,7 +46,7 @@ export async function initCluster(
     });
     if (answer.ok) {
       options.output.write(hasWaited ? 'the cluster is ready\n' : 'the cluster already exists\n');
-      await recordInFolder(options, hasWaited);
+      await recordInFolder(options);
       return exitCodes.done;
     }
     // A node that is starting may not reply yet, and a node that has just joined closes and reopens
@@ -65,12 +65,11 @@ export async function initCluster(
 }
 
 /** The cluster exists even if its folder can't be updated. */
-async function recordInFolder({ nodes, writeError }: CallOptions, isNew: boolean): Promise<void> {
+async function recordInFolder({ nodes, writeError }: CallOptions): Promise<void> {
   if (!fs.existsSync(configFile)) return;
-  const { withDraft } = await import('../setup/draft.ts');
-  const { recordCluster } = await import('../setup/target.ts');
+  const { recordCreation } = await import('../setup/progress.ts');
   const hosts = nodes.map(({ host }) => host);
-  await withDraft(process.cwd(), (draft) => recordCluster(draft, hosts, isNew)).catch(
-    (failure: unknown) => writeError(`warning: ${messageOf(failure)}`),
+  await recordCreation(process.cwd(), hosts).catch((failure: unknown) =>
+    writeError(`warning: ${messageOf(failure)}`),
   );
 }

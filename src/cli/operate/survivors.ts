@@ -82,7 +82,7 @@ async function fetchSurvivor(node: Candidate, timeoutMs: number | undefined): Pr
 /** An interrupted restore may already have emptied the node that this file came from. */
 function findEarlier(file: string): Survivor | undefined {
   try {
-    return readSurvivor(file, fs.readFileSync(file));
+    return fs.statSync(file).isFile() ? readSurvivor(file, fs.readFileSync(file)) : undefined;
   } catch {
     return undefined;
   }

@@ -7,11 +7,10 @@ import {
   extraSettings,
   memberChanges,
   nodeDifferences,
-  remainingUsers,
   userChanges,
 } from './differences.ts';
 import { refusal, withDraft } from './draft.ts';
-import { replaceInHistory } from './history.ts';
+import { recordProgress } from './progress.ts';
 import type { ApplyFlags } from './setup-command.ts';
 import { type NodeReport, type NodeView, survey, withNode } from './survey.ts';
 import { readTarget, type Target } from './target.ts';
@@ -84,9 +83,7 @@ class Application {
     this.warnings = reports.flatMap((report) => extraSettings(target, report));
     const ofUsers = userChanges(target, node.users);
     const ofMembers = memberChanges(target, node.status);
-    const { peers } = ofMembers.length === 0 ? target.current : target.history;
-    const history = { ...remainingUsers(target, ofUsers), peers, hasCluster: true };
-    await withDraft(this.#folder, (draft) => replaceInHistory(draft, history));
+    await withDraft(this.#folder, (draft) => recordProgress(draft, target, node));
     const changes = [...ofUsers, ...ofMembers].filter(({ kind }) => !addresses || kind === 'move');
     const differences: string[] = [];
     const madeCount = this.#made.size;

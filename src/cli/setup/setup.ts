@@ -116,7 +116,7 @@ function changeSteps(members: readonly Member[], former: readonly Member[]): str
   const moved = members.filter(({ id }) => former.some((each) => each.id === id));
   const commands = [
     // The cluster only changes the address of a node that isn't running.
-    ...(moved.length > 0 ? [`${apply} --addresses`] : []),
+    ...(moved.length > 0 ? [`${loadVariables} && ${apply} --addresses`] : []),
     // The other nodes can't restart until a replacement is running.
     ...installCommands([...new Set([...moved, ...members])]),
     `${loadVariables} && ${apply}`,

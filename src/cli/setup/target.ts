@@ -5,13 +5,7 @@ import { fingerprintOf } from '../../config/pem-files.ts';
 import { readPasswordFile } from '../../config/secret-files.ts';
 import { readTlsFiles } from '../connection-options.ts';
 import { type Draft, refusal } from './draft.ts';
-import {
-  addToHistory,
-  type History,
-  hasHistory,
-  readHistory,
-  replaceInHistory,
-} from './history.ts';
+import { addToHistory, type History, readHistory } from './history.ts';
 import { type Member, membersOf, peersOf } from './members.ts';
 import { configFile, findName, type NodeSettings, readNodeSettings } from './settings.ts';
 import type { ApplyFlags } from './setup-command.ts';
@@ -59,8 +53,8 @@ export function readTarget(draft: Draft, flags: ApplyFlags): Target {
   const adminPasswords = new Set([...current.adminPasswords, ...history.adminPasswords]);
   const logins = [
     ...givenLogins(flags),
-    ...loadedLogins(draft),
     ...[...adminPasswords].map((password) => ({ username: 'admin', password })),
+    ...loadedLogins(draft),
     ...(users === undefined || config.text('requirepass') !== ''
       ? [{ password: config.text('requirepass') }]
       : []),
@@ -78,20 +72,6 @@ export function readTarget(draft: Draft, flags: ApplyFlags): Target {
     port: config.number('tls-port') || config.number('port'),
     logins: logins.map((login) => ({ ...login, tls })),
   };
-}
-
-/**
- * Records in the folder that `cluster init` has succeeded, unless its nodes aren't the folder's.
- *
- * @param isNew whether the cluster has just got its users, so that earlier versions explain nothing
- */
-export function recordCluster(draft: Draft, hosts: readonly string[], isNew: boolean): void {
-  if (!hasHistory(draft)) return;
-  const { config } = readNodeSettings(draft);
-  const members = membersOf(config.text('peers'));
-  if (!members.some(({ host }) => hosts.includes(host))) return;
-  const { users } = currentUsers(draft, findUsers(draft, config));
-  replaceInHistory(draft, { hasCluster: true, ...(isNew && { users, peers: [peersOf(members)] }) });
 }
 
 /** Returns the login of `cluster.env`. A password outside the folder may be another cluster's. */

@@ -4,8 +4,9 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { beforeEach, expect, onTestFinished, test, vi } from 'vitest';
 import { withDraft } from '../../../src/cli/setup/draft.ts';
+import { recordCluster } from '../../../src/cli/setup/progress.ts';
 import { setUp } from '../../../src/cli/setup/setup.ts';
-import { readTarget, recordCluster } from '../../../src/cli/setup/target.ts';
+import { readTarget } from '../../../src/cli/setup/target.ts';
 import { fencepostVersion } from '../../../src/telemetry/version.ts';
 import { blocksOf, printedCommands } from '../../harness/manual.ts';
 
@@ -131,15 +132,12 @@ test('users that would lock the administrator out are not applied', async () => 
   }
 });
 
-test("the installers know once the folder's own cluster exists", async () => {
-  for (const [host, isKnown] of [
-    ['10.0.0.7', false],
-    ['10.0.0.1', true],
-  ] as const) {
-    await withDraft(folder, (draft) => recordCluster(draft, [host], true));
-    await setUp(folder, [], {});
-    expect(read('node-2/node.env')).toContain(`has_cluster=${isKnown}`);
-  }
+test('the present and later installers know that the cluster exists', async () => {
+  expect(read('node-2/node.env')).toContain('has_cluster=false');
+  await withDraft(folder, (draft) => recordCluster(draft, readTarget(draft, {}).members));
+  expect(read('node-2/node.env')).toContain('has_cluster=true');
+  await setUp(folder, [], {});
+  expect(read('node-2/node.env')).toContain('has_cluster=true');
 });
 
 test('two ports need different numbers', async () => {
