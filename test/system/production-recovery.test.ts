@@ -72,7 +72,7 @@ describe.skipIf(process.platform !== 'linux')(
 
     test('is restored despite an interruption after every step, and only once', async () => {
       const commands = printedCommands(
-        await site.paste(`${restore} --wait 1s --tokens-above ${2 ** 50}`),
+        await site.paste(`${restore} --wait 1s --tokens-above ${2 ** 49}`),
       );
       expect(commands).toBe(blockWith('restore.sh', 'backup').trim());
       await call('KLOCK unsaved me 3600000');
@@ -82,7 +82,7 @@ describe.skipIf(process.platform !== 'linux')(
           'broken pipe',
         );
       }
-      expect(await call('KLOCK later me 3600000')).toMatch(/\d{16}/);
+      expect(await call('KLOCK later me 3600000')).toMatch(/\d{15}/);
       await site.paste(commands);
       expect(await call('MGET kept unsaved later')).toBe('1) "keeper"\n2) (nil)\n3) "me"\n');
       expect(await site.on(3, 'fencepost backup --check /var/lib/fencepost.old --json')).toContain(

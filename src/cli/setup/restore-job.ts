@@ -4,6 +4,7 @@ import { describeUsers } from '../../commands/users/users.ts';
 import type { Config } from '../../config/config.ts';
 import { findLongestLease } from '../../recovery/longest-lease.ts';
 import { type Backup, countKeys, readBackup } from '../../recovery/restore.ts';
+import { ownSettings } from '../connection-options.ts';
 import { writeError } from '../exit-codes.ts';
 import { describeSuggestion, formatSeconds } from '../operate/lease-wait.ts';
 import { userChanges } from './differences.ts';
@@ -39,7 +40,7 @@ export async function findRestoreJob(
       throw refusal('--wait and --tokens-above need --restore');
     return undefined;
   }
-  if (!/^\d{1,16}$/.test(tokensAbove ?? '0')) throw refusal('--tokens-above takes a number');
+  const floor = tokensAbove && ownSettings({ 'tokens-above': tokensAbove }).text('tokens-above');
   const file = resolve(draft.folder, restore);
   if (fs.statSync(file, { throwIfNoEntry: false })?.isDirectory()) {
     throw refusal(
@@ -74,7 +75,7 @@ export async function findRestoreJob(
   return {
     backup: fs.readFileSync(file),
     wait: formatSeconds(seconds),
-    tokensAbove: tokensAbove ?? '',
+    tokensAbove: floor ?? '',
     report,
   };
 }
