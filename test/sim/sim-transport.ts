@@ -75,6 +75,10 @@ export class SimTransport implements TransportPort {
     this.#queued.clear();
   }
 
+  findLastError(nodeId: number): string | undefined {
+    return this.isUp(nodeId) ? undefined : 'the link is down';
+  }
+
   isUp(nodeId: number): boolean {
     return this.#options.network.isUp(this.#options.nodeId, nodeId);
   }
