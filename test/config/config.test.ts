@@ -5,6 +5,7 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { describe, expect, test } from 'vitest';
 import { exitCodes } from '../../src/cli/exit-codes.ts';
+import { checkSetting } from '../../src/config/check-setting.ts';
 import {
   Config,
   readSettings,
@@ -13,7 +14,6 @@ import {
 } from '../../src/config/config.ts';
 import { rewriteConfig } from '../../src/config/config-file.ts';
 import {
-  checkSetting,
   chosenSettings,
   type Setting,
   settings,
