@@ -5,6 +5,7 @@ import { blocksByHand, blocksOf, blockWith, oldBlocksOf } from '../harness/manua
 import { repositoryFolder } from '../harness/product.ts';
 import { buildRelease, lacksRelease } from '../harness/release-build.ts';
 import { Site } from '../harness/site.ts';
+import { findDifferences } from './production-folder.ts';
 
 /* Pastes docs/operate/production.md, and checks what its installers and the other guides refuse. */
 
@@ -170,6 +171,34 @@ test.skipIf(!isLinux || lacksRelease('19817d46'))(
     await site.asAdmin(loadUsers());
     expect(await site.asAdmin(snapshot)).toBe(before);
     await expectDowngrade(site);
+  },
+);
+
+test.skipIf(!isLinux || lacksRelease('c1d39984'))(
+  'the folder of 0.6.0 takes a new version and a new password at once',
+  slow,
+  async () => {
+    const site = await Site.create();
+    onTestFinished(() => site.remove());
+    const build = await buildRelease('c1d39984');
+    site.write('fencepost-0.6.0.tgz', build);
+    await site.paste(`mkdir old; cp -r ${build}/bin ${build}/dist ${build}/package.json old
+      ln -s '${repositoryFolder()}/node_modules' old
+      git -C '${repositoryFolder()}' archive c1d39984 deploy | tar -x -C old`);
+    for (const step of ['1. ', '2. ', '3. ']) {
+      const block = oldBlocksOf(step, 'production').join('');
+      await site.paste(block.replace(/^fencepost /gm, 'node old/bin/fencepost.js '));
+    }
+    const hold = () => site.asAdmin('fencepost call KLOCK kept me 3600000');
+    const token = await hold();
+    expect(() => site.read('history.json')).toThrow('ENOENT');
+    site.writeArchive(repositoryFolder());
+    await site.paste(
+      'sed -i "s/$(cat app.password)/new/" fencepost/users.acl; echo new > app.password',
+    );
+    expect(await site.install(setup)).toContain("change user 'app': done");
+    expect(await findDifferences(site)).toEqual([]);
+    expect(await hold()).toBe(token);
   },
 );
 
