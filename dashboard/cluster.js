@@ -112,7 +112,7 @@ function spareCount({ nodes, partitions }) {
  * @param {string} state
  */
 function acknowledges(state) {
-  return state === 'up' || state === 'slow-disk';
+  return state === 'up' || state === 'slow-disk' || state === 'diverged';
 }
 
 /**

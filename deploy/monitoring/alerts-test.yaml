@@ -34,10 +34,12 @@ tests:
       - { series: 'fencepost_tls_certificate_warning_timestamp_seconds{instance="b"}', values: 8000x240 }
       - { series: 'fencepost_tls_certificate_expiry_timestamp_seconds{instance="b"}', values: 9000x240 }
       - { series: fencepost_tls_peer_handshakes_failing, values: 0x235 2x4 }
+      - { series: 'fencepost_data_differs{node="1"}', values: 0x239 1 }
     alert_rule_test:
       - { eval_time: 1h, alertname: FencepostPeerHandshakeFails }
       - { eval_time: 1h, alertname: FencepostCertificateExpiresSoon }
       - { eval_time: 1h, alertname: FencepostCertificateExpired }
+      - { eval_time: 1h, alertname: FencepostDataDiffers }
       - { eval_time: 1h, alertname: FencepostDown }
       - { eval_time: 1h, alertname: FencepostNodeDown }
       - { eval_time: 1h, alertname: FencepostNoLeader }
@@ -154,6 +156,7 @@ tests:
       - { series: fencepost_tls_certificate_warning_timestamp_seconds, values: 1000x240 }
       - { series: fencepost_tls_certificate_expiry_timestamp_seconds, values: 3000x200 }
       - { series: fencepost_tls_peer_handshakes_failing, values: 2x240 }
+      - { series: 'fencepost_data_differs{node="3"}', values: 1x240 }
       - { series: fencepost_lock_longest_wait_seconds, values: 0+15x240 }
       - { series: 'fencepost_lock_releases_total{reason="released"}', values: 0+1x240 }
       - { series: 'fencepost_lock_releases_total{reason="expired"}', values: 0+1x240 }
@@ -189,6 +192,7 @@ tests:
           - { labels: '{alertname="FencepostCertificateExpiresSoon"}', value: 1 }
           - { labels: '{alertname="FencepostCertificateExpired"}', value: 1 }
           - { labels: '{alertname="FencepostPeerHandshakeFails"}', value: 1 }
+          - { labels: '{alertname="FencepostDataDiffers"}', value: 1 }
           - { labels: '{alertname="FencepostLongWait"}', value: 1 }
           - { labels: '{alertname="FencepostLocksExpire"}', value: 1 }
           - { labels: '{alertname="FencepostTwoHolders"}', value: 1 }

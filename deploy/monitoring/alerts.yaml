@@ -63,6 +63,21 @@ groups:
             Run `fencepost cluster status` to see which node, disk or network link is failing. Then
             look up the message in docs/operate/troubleshoot.md#a-node-is-unhealthy.
 
+      - alert: FencepostDataDiffers
+        # `for` leaves time for the majority to show which node is wrong.
+        expr: max by (job, node) (fencepost_data_differs) > 0
+        for: 15s
+        labels:
+          severity: page
+        annotations:
+          summary: 'node {{ $labels.node }} has different data than other nodes'
+          description: >-
+            The nodes have applied the same log, but their locks differ, because of faulty hardware or
+            a bug. A node with wrong data can grant a lock twice until a majority has outvoted it.
+          runbook: >-
+            Run `fencepost cluster status`, and then the command that it prints. See
+            docs/operate/recover.md#a-node-has-different-data.
+
       - alert: FencepostSettingsDiffer
         # `for` leaves time for a rolling restart that changes a setting.
         expr: max by (job, setting) (fencepost_setting_differs) > 0

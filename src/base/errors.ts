@@ -47,6 +47,10 @@ export const errorCodes = {
       'was restored from a snapshot.',
     remedy: 'No action is needed, because the node copies the data from the other nodes.',
   },
+  DATA_REPLACED: {
+    cause: 'An operator has run `fencepost cluster replace` for this node.',
+    remedy: 'No action is needed, because the node copies the data from the other nodes.',
+  },
   DATA_FORMAT: {
     cause:
       'The data was written by another version of Fencepost, in a format that this version ' +

@@ -16,6 +16,8 @@ export interface ClusterStatus {
   readonly clockWarning?: string;
   /** Names the nodes whose users file differs from the cluster's users, or is unreadable. */
   readonly usersWarning?: string | undefined;
+  /** Names the nodes in `preferred-leaders` that aren't voters. */
+  readonly leadersWarning?: string;
 }
 
 /** The fields of a node or partition by name, including its `id`. */
@@ -36,6 +38,7 @@ export function clusterStatusOf(reply: unknown): ClusterStatus {
     ...(status.has('token-warning') && { tokenWarning: String(status.get('token-warning')) }),
     ...(status.has('clock-warning') && { clockWarning: String(status.get('clock-warning')) }),
     ...(status.has('users-warning') && { usersWarning: String(status.get('users-warning')) }),
+    ...(status.has('leaders-warning') && { leadersWarning: String(status.get('leaders-warning')) }),
   };
 }
 

@@ -8,10 +8,12 @@ import { error, OK, type Reply } from '../resp/reply.ts';
 import type { Cluster } from './cluster.ts';
 import type { Member } from './member-record.ts';
 
-type Change = Extract<AdminRequest, { kind: 'add' | 'remove' | 'promote' | 'transfer' }>;
+type Change = Extract<AdminRequest, { nodeId: number }>;
 
 interface Pending {
   readonly change: Change;
+  /** The incarnation of the node when the change began. */
+  readonly incarnation: number;
   readonly done: (reply: Reply) => void;
   readonly deadlineMs: number;
   retryAtMs: number;
@@ -57,9 +59,11 @@ export class Administration {
     const nowMs = this.#monotonicMs();
     const deadlineMs = nowMs + limits.clusterChangeMs;
     const retryAtMs = nowMs + retryMs;
-    this.#pending.push({ change, done, deadlineMs, retryAtMs, isRecorded: false });
+    const incarnation = this.#cluster.health.incarnationOf(change.nodeId);
+    const pending = { change, incarnation, done, deadlineMs, retryAtMs, isRecorded: false };
+    this.#pending.push(pending);
     // Send the request even if the change is already in effect: a transfer also pins the leader.
-    this.#send(change);
+    this.#send(pending);
     this.tick();
   }
 
@@ -72,7 +76,7 @@ export class Administration {
     for (const pending of this.#pending) {
       const { change, done, deadlineMs } = pending;
       const isRecorded = this.#isRecorded(change);
-      if (this.#isComplete(change)) {
+      if (this.#isComplete(pending)) {
         answers.push(() => done(OK));
       } else if (pending.isRecorded && !isRecorded) {
         answers.push(() => done(REPLACED));
@@ -83,7 +87,7 @@ export class Administration {
         pending.isRecorded = isRecorded;
         if (!isRecorded && nowMs >= pending.retryAtMs) {
           pending.retryAtMs = nowMs + retryMs;
-          this.#send(change);
+          this.#send(pending);
         }
       }
     }
@@ -99,7 +103,7 @@ export class Administration {
       done(error('ERR the node is shutting down; the cluster completes the change without it'));
   }
 
-  #send(change: Change): void {
+  #send({ change, incarnation }: Pending): void {
     switch (change.kind) {
       case 'add':
         return this.#cluster.setMember({
@@ -112,6 +116,11 @@ export class Administration {
         return this.#setRole(change.nodeId, 'voter');
       case 'remove':
         return this.#setRole(change.nodeId, 'removed');
+      case 'replace':
+        // The majority may have come to need the node since the first attempt.
+        if (this.#refusalOf(change) === undefined)
+          this.#cluster.replace(change.nodeId, incarnation);
+        return;
       case 'transfer':
         for (const { id } of this.#findPartitions(change.partition)) {
           this.#cluster.transfer(id, change.nodeId);
@@ -126,7 +135,7 @@ export class Administration {
     this.#cluster.setMember({ kind: 'member', nodeId, role, address: '' });
   }
 
-  /** Whether the member record contains the change. Transfers aren't recorded. */
+  /** Whether the member record contains the change. It has no transfers or replacements. */
   #isRecorded(change: Change): boolean {
     const member = this.#memberOf(change.nodeId);
     switch (change.kind) {
@@ -136,6 +145,7 @@ export class Administration {
         return member?.role === 'voter';
       case 'remove':
         return member?.role === 'removed';
+      case 'replace':
       case 'transfer':
         return false;
       default:
@@ -148,7 +158,12 @@ export class Administration {
    * from the current leader also has all entries from earlier leaders, and receives newer ones
    * within moments.
    */
-  #isComplete(change: Change): boolean {
+  #isComplete({ change, incarnation }: Pending): boolean {
+    if (change.kind === 'replace') {
+      const { nodeId: self, comparison, health } = this.#cluster;
+      if (change.nodeId === self) return comparison.isReplaced;
+      return health.incarnationOf(change.nodeId) > incarnation;
+    }
     if (change.kind === 'transfer') {
       return this.#findPartitions(change.partition).every(
         ({ raft }) => raft.leader !== NO_REPLICA && nodeOf(raft.leader) === change.nodeId,
@@ -189,6 +204,7 @@ export class Administration {
       // An operator may repeat a removal whose reply was lost.
       const isRepeated = change.kind === 'remove' && member?.role === 'removed';
       if (!isMember && !isRepeated) return error(`ERR ${who} is not a member of the cluster`);
+      if (change.kind === 'replace') return this.#refusalToReplace(change.nodeId);
       const others = this.#cluster.members.filter(
         ({ role, nodeId }) => role === 'voter' && nodeId !== change.nodeId,
       );
@@ -203,10 +219,31 @@ export class Administration {
       raft.configuration.voters.some((id) => nodeOf(id) === change.nodeId),
     );
     if (!mayLead) return error(`ERR ${who} is not a voter, so it cannot lead`);
-    // Its election would take as long as its writes, and it would hand over again at once.
+    // With a bad disk, its election would take as long as its writes, and it would hand over again
+    // at once.
     const state = this.#cluster.health.stateOf(change.nodeId);
-    const hasBadDisk = state === 'slow-disk' || state === 'stalled-disk';
-    return hasBadDisk ? error(`ERR ${who} ${nodeStates[state]}, so it cannot lead`) : undefined;
+    const isUnfit = ['slow-disk', 'stalled-disk', 'diverged'].includes(state);
+    return isUnfit ? error(`ERR ${who} ${nodeStates[state]}, so it cannot lead`) : undefined;
+  }
+
+  /** A node without data can rejoin only through a majority that works without it. */
+  #refusalToReplace(nodeId: number): Reply | undefined {
+    const { health } = this.#cluster;
+    const state = health.stateOf(nodeId);
+    if (state !== 'diverged') {
+      return error(`ERR node ${nodeId} is ${state}; only a diverged node's data can be replaced`);
+    }
+    const isSpare = this.#partitions.every((partition) => {
+      const { voters, outgoing } = partition.raft.configuration;
+      const others = voters.filter(
+        (id) => nodeOf(id) !== nodeId && health.acknowledges(partition, id),
+      );
+      return health.serves(partition) && outgoing.length === 0 && 2 * others.length > voters.length;
+    });
+    if (isSpare) return undefined;
+    return error(
+      `ERR the majority needs the vote of node ${nodeId}; bring the other nodes back first`,
+    );
   }
 
   #timeoutReply(change: Change): Reply {
@@ -214,7 +251,7 @@ export class Administration {
     const lastError = this.#cluster.findLastError(change.nodeId);
     const cause =
       lastError === undefined ? '' : `; last error with node ${change.nodeId}: ${lastError}`;
-    if (change.kind === 'transfer') {
+    if (change.kind === 'transfer' || change.kind === 'replace') {
       return error(`ERR the change has not taken effect after ${seconds} seconds${cause}`);
     }
     const state = `is still in progress after ${seconds} seconds and continues automatically`;

@@ -151,3 +151,17 @@ export function storedSecret(folder: string, disk: Disk = nodeDisk): Buffer | un
   const what = `${file} is empty: start the node with --cluster-secret-file`;
   throw new FencepostError('DATA_FOLDER_UNUSABLE', what);
 }
+
+/** See `raft/rollback.ts` for the first mark, and `StateComparison` for the others. */
+export type IncarnationMark = 'rolled-back' | 'diverged' | 'replaced';
+
+/** The facts about this incarnation's data that outlast a restart. */
+export interface IncarnationMarks {
+  has(mark: IncarnationMark): boolean;
+  /**
+   * Blocks the event loop, so that no vote is sent meanwhile.
+   *
+   * @returns the error that the node must stop with, if the disk fails
+   */
+  add(mark: IncarnationMark, reason: string): FencepostError | undefined;
+}

@@ -1,7 +1,8 @@
-import { assertNever, type FencepostError } from '../base/errors.ts';
+import { assertNever } from '../base/errors.ts';
 import { limits } from '../base/limits.ts';
 import { timing } from '../base/timing.ts';
 import { protocolVersions, sharedStateVersion } from '../base/versions.ts';
+import { preferredIdsOf } from '../commands/server/cluster-view.ts';
 import type { Partition } from '../partition/partition.ts';
 import { incarnationOf, NO_REPLICA, nodeOf, type ReplicaId, replicaOf } from '../raft/types.ts';
 import type { PeerHello, Refusal } from '../transport/handshake.ts';
@@ -10,6 +11,7 @@ import { Acceptance, type AcceptanceOptions, type PendingLeap } from './acceptan
 import { AddressBook, type AddressBookOptions } from './address-book.ts';
 import { refusalOf, sortedPeers } from './admission.ts';
 import { Claims } from './claims.ts';
+import type { IncarnationMarks } from './cluster-identity.ts';
 import { type ControlMessage, encodeControl } from './control-message.ts';
 import { Health, type HealthOptions } from './health.ts';
 import {
@@ -46,6 +48,7 @@ import {
 import { PeerClocks, type PeerClocksOptions } from './peer-clocks.ts';
 import { PeerQuestions, type PeerQuestionsOptions } from './peer-questions.ts';
 import { SettingChanges } from './setting-changes.ts';
+import { type ComparisonOptions, StateComparison } from './state-comparison.ts';
 
 /**
  * Manages membership and leadership: tracks the peers, changes the members of the partitions that
@@ -56,6 +59,7 @@ import { SettingChanges } from './setting-changes.ts';
  */
 export class Cluster {
   readonly health: Health;
+  readonly comparison: StateComparison;
   readonly clocks: PeerClocks;
   readonly settings: MemberSettings;
   readonly settingChanges: SettingChanges | undefined;
@@ -78,6 +82,7 @@ export class Cluster {
   constructor(options: ClusterDependencies) {
     this.#options = options;
     this.health = new Health(options);
+    this.comparison = new StateComparison(options, this.health);
     this.clocks = new PeerClocks(options, this);
     this.settings = new MemberSettings(options, this);
     this.leftOut = new LeftOutNodes(options, this);
@@ -195,7 +200,10 @@ export class Cluster {
    * lock if that happens twice in a row.
    */
   ownerOf({ id, raft }: Partition): number {
-    const preferred = preferredLeader({ id, configuration: raft.configuration });
+    const preferred = preferredLeader(
+      { id, configuration: raft.configuration },
+      this.#preferredIds,
+    );
     const nodeId = nodeOf(preferred);
     // The preferred leader may have led until this node started.
     const awayMs = this.#options.monotonicMs() - (this.#ledMs.get(id) ?? this.#startMs);
@@ -207,6 +215,10 @@ export class Cluster {
   /** With a single partition for data, leadership stays where it is, and slots rarely move. */
   get #spreadsLeaders(): boolean {
     return this.#options.partitions.length > 2;
+  }
+
+  get #preferredIds(): readonly number[] {
+    return preferredIdsOf(this.#options.settings?.read());
   }
 
   accept(hello: PeerHello): Refusal | undefined {
@@ -247,11 +259,16 @@ export class Cluster {
     this.settingChanges?.check();
     this.questions.tick();
     this.leftOut.tick();
+    this.comparison.tick();
+    for (const partition of this.#options.partitions) {
+      if (partition.hasDiverged && this.#handOver(partition)) this.#options.onProgress();
+    }
   }
 
   /** Updates this node's health, and hands over the partitions that another node serves better. */
   checkHealth(): void {
     this.health.check({ isPeriodic: true });
+    this.comparison.check([...this.peers.keys()]);
     for (const partition of this.#options.partitions) {
       const { id, ready, raft } = partition;
       if (!ready || raft.transferring) continue;
@@ -280,7 +297,10 @@ export class Cluster {
     const members = this.members;
     for (const partition of this.#options.partitions) {
       const { id, raft } = partition;
-      if (raft.leader === preferredLeader({ id, configuration: raft.configuration })) {
+      if (
+        raft.leader ===
+        preferredLeader({ id, configuration: raft.configuration }, this.#preferredIds)
+      ) {
         this.#ledMs.set(id, this.#options.monotonicMs());
       }
       if (!partition.ready || raft.transferring) continue;
@@ -332,6 +352,8 @@ export class Cluster {
         return this.health.receive(message.nodeId, message.report);
       case 'delay':
         return this.#options.onDelay?.(message.nodeId, message.delayMs);
+      case 'replace':
+        return this.comparison.replace(message.incarnation);
       case 'transfer':
         return this.#pinAndTransfer(message.partition, message.nodeId);
       default:
@@ -368,6 +390,12 @@ export class Cluster {
     this.#sendToAll({ kind: 'transfer', partition, nodeId });
   }
 
+  /** Tells a diverged node to give up its data. */
+  replace(nodeId: number, incarnation: number): void {
+    if (nodeId === this.nodeId) this.comparison.replace(incarnation);
+    else this.#options.sendControl(nodeId, encodeControl({ kind: 'replace', nodeId, incarnation }));
+  }
+
   /** Reports to the leaders how long requests have been waiting here, and once that none is. */
   reportDelay(delayMs: number): void {
     if (delayMs + this.#reportedDelayMs === 0) return;
@@ -380,18 +408,23 @@ export class Cluster {
    */
   drain(): boolean {
     this.#draining = true;
-    let leads = false;
-    for (const partition of this.#options.partitions) {
-      const { raft } = partition;
-      if (raft.role !== 'leader' || raft.configuration.voters.length < 2) continue;
-      const group = groupOf(partition);
-      const target = successor(group, (id) => isFit(this.health, nodeOf(id))) ?? successor(group);
-      if (target === undefined) continue;
-      leads = true;
-      if (!raft.transferring) raft.transferLeadership(target);
-    }
+    const led = this.#options.partitions.filter((partition) => this.#handOver(partition));
     this.#options.onProgress();
-    return !leads;
+    return led.length === 0;
+  }
+
+  /** Returns whether this node leads the partition, and another one is about to take over. */
+  #handOver(partition: Partition): boolean {
+    const { raft } = partition;
+    if (!raft.isLeader) return false;
+    const find = (mayBe: (nodeId: number) => boolean): ReplicaId | undefined =>
+      successor(groupOf(partition), (id) => mayBe(nodeOf(id)));
+    const target =
+      find((id) => isFit(this.health, id) && this.#preferredIds.includes(id)) ??
+      find((id) => isFit(this.health, id)) ??
+      find((id) => this.health.stateOf(id) !== 'diverged');
+    if (target !== undefined && !raft.transferring) raft.transferLeadership(target);
+    return target !== undefined;
   }
 
   #pinAndTransfer(id: number, nodeId: number): void {
@@ -475,11 +508,19 @@ export class Cluster {
       members.filter(({ role }) => role === 'voter').map(({ nodeId }) => nodeId),
     );
     if (staying.size === 0) return;
+    const preferredIds = this.#preferredIds;
     const target = transferTarget(groupOf(partition), {
       self: this.#options.nodeId,
       stays: (nodeId) => staying.has(nodeId),
-      pinnedTo: this.#pinOf(partition.id) ?? (this.#spreadsLeaders ? undefined : this.nodeId),
-      isSteady: (id) => isFit(this.health, id) && this.health.mayLeadAgain(id),
+      pinnedTo: this.#pinOf(partition.id),
+      preferredIds,
+      hasOnePartition: !this.#spreadsLeaders,
+      isSteady: (id) =>
+        isFit(this.health, id) &&
+        this.health.mayLeadAgain(id) &&
+        this.comparison.trusts(id, partition) &&
+        // A node with another list could pass the partition back.
+        preferredIdsOf(this.settings.of(id)).join() === preferredIds.join(),
     });
     if (target === undefined) return;
     // Drop the pin after one transfer. A node that missed it would transfer the partition back, and
@@ -497,8 +538,7 @@ export interface ClusterStart {
   readonly nodeId: number;
   readonly incarnation: number;
   readonly peers: ReadonlyMap<number, string>;
-  /** See `markRollback`. */
-  readonly markRollback: (proof: FencepostError) => FencepostError;
+  readonly marks: IncarnationMarks;
   /** See `AddressBookOptions`. */
   readonly isMoving?: boolean;
   /** See `AcceptanceOptions`. */
@@ -513,7 +553,11 @@ export interface ClusterStart {
 }
 
 /** The dependencies of `Cluster`. */
-export interface ClusterDependencies extends AcceptanceOptions, AddressBookOptions, HealthOptions {
+export interface ClusterDependencies
+  extends AcceptanceOptions,
+    AddressBookOptions,
+    ComparisonOptions,
+    HealthOptions {
   readonly clusterId: string;
   /** The `host:port` that clients connect to. */
   readonly clientAddress: (peerAddress?: string) => string;

@@ -44,6 +44,8 @@ export type ControlMessage =
   | { readonly kind: 'health'; readonly nodeId: number; readonly report: HealthReport }
   /** To every node: how long the sender's oldest request has waited; see `Horizon`. */
   | { readonly kind: 'delay'; readonly nodeId: number; readonly delayMs: number }
+  /** To a node that has reported that it has diverged: give up the data of this incarnation. */
+  | { readonly kind: 'replace'; readonly nodeId: number; readonly incarnation: number }
   /** To every node: transfer leadership of the partition to node `nodeId`, and keep it there. */
   | { readonly kind: 'transfer'; readonly partition: number; readonly nodeId: number };
 
@@ -62,6 +64,7 @@ const kindCodes = {
   'left-out': 12,
   'clock-probe': 13,
   'clock-reading': 14,
+  replace: 15,
 } as const;
 
 const topics: readonly PeerQuestion['topic'][] = ['subscribers', 'connections'];
@@ -79,6 +82,9 @@ export function encodeControl(message: ControlMessage): Buffer {
     case 'claim':
       writer.varint(message.incarnation);
       writer.string(message.claim);
+      break;
+    case 'replace':
+      writer.varint(message.incarnation);
       break;
     case 'maxmemory':
       writer.varint(message.bytesMax);
@@ -118,12 +124,7 @@ export function encodeControl(message: ControlMessage): Buffer {
       writer.varint(message.delayMs);
       break;
     case 'logs':
-      for (const { lastTerm, lastIndex, isVoter, copyToken } of message.ends) {
-        writer.varint(lastTerm);
-        writer.varint(lastIndex);
-        writer.u8(Number(isVoter));
-        writer.varint(copyToken);
-      }
+      for (const end of message.ends) writeLogEnd(writer, end);
       break;
     case 'health':
       writeHealthReport(writer, message.report);
@@ -144,6 +145,7 @@ export function decodeControl(body: Buffer): ControlMessage {
   const code = reader.u8();
   const nodeId = reader.varint();
   if (code === kindCodes.transfer) return { kind: 'transfer', nodeId, partition: reader.varint() };
+  if (code === kindCodes.replace) return { kind: 'replace', nodeId, incarnation: reader.varint() };
   if (code === kindCodes.delay) return { kind: 'delay', nodeId, delayMs: reader.varint() };
   if (code === kindCodes['left-out']) {
     const ageMs = reader.varint();
@@ -206,6 +208,16 @@ function readRest<Item>(reader: ByteReader, readItem: () => Item): readonly Item
   const items: Item[] = [];
   while (!reader.done) items.push(readItem());
   return items;
+}
+
+function writeLogEnd(
+  writer: ByteWriter,
+  { lastTerm, lastIndex, isVoter, copyToken }: LogEnd,
+): void {
+  writer.varint(lastTerm);
+  writer.varint(lastIndex);
+  writer.u8(Number(isVoter));
+  writer.varint(copyToken);
 }
 
 function writeValues(writer: ByteWriter, values: SettingValues): void {

@@ -2,8 +2,10 @@ import type { ByteReader, ByteWriter } from '../base/byte-codec.ts';
 import { FencepostError } from '../base/errors.ts';
 import { printableError } from '../base/last-error.ts';
 import { timing } from '../base/timing.ts';
+import { fingerprintVersion } from '../base/versions.ts';
 import type { UsersFileState } from '../commands/server/cluster-view.ts';
 import { type Interest, interests } from '../partition/interest.ts';
+import type { StateSample } from '../partition/state-samples.ts';
 import { type ReplicaId, replicaIdOf } from '../raft/types.ts';
 import type { TlsReport } from '../transport/types.ts';
 
@@ -24,6 +26,8 @@ export type DiskState = (typeof diskStates)[number];
 
 const usersFileStates = [undefined, 'differs', 'unreadable'] as const;
 
+type Samples = readonly (readonly StateSample[])[];
+
 /** The facts that only one node knows. It sends them to all peers whenever they change. */
 export interface HealthReport {
   readonly disk: DiskState;
@@ -38,9 +42,12 @@ export interface HealthReport {
   readonly hasTokenWarning?: true;
   /** The release of Fencepost that the node runs. 0.4.0 neither sends nor reads it. */
   readonly version?: string;
-  /** Releases up to 0.6.0 neither send nor read this field and the next. */
+  /** Releases up to 0.6.0 neither send nor read this field and the following ones. */
   readonly usersFile?: UsersFileState | undefined;
   readonly tls?: TlsReport | undefined;
+  readonly hasDiverged?: boolean;
+  /** By partition. Undefined if the node's fingerprints can't be compared with this build's. */
+  readonly samples?: Samples | undefined;
 }
 
 export function isStalled({ waitedMs }: DiskTimes): boolean {
@@ -62,6 +69,8 @@ export function writeHealthReport(writer: ByteWriter, report: HealthReport): voi
   writer.u8(usersFileStates.indexOf(report.usersFile));
   writer.u8(report.tls === undefined ? 0 : 1);
   if (report.tls !== undefined) writeTlsReport(writer, report.tls);
+  writer.u8(report.hasDiverged ? 1 : 0);
+  if (report.samples !== undefined) writeSamples(writer, report.samples);
 }
 
 /** @throws FencepostError `DATA_DAMAGED` or `DATA_FORMAT` */
@@ -79,7 +88,9 @@ export function readHealthReport(reader: ByteReader): HealthReport {
   const hasTokenWarning = !reader.done && reader.u8() > 0;
   const version = reader.done ? '' : reader.string();
   const usersFile = reader.done ? undefined : usersFileStates[reader.u8()];
-  const hasTls = !reader.done && reader.u8() > 0;
+  const tls = !reader.done && reader.u8() > 0 ? readTlsReport(reader) : undefined;
+  const hasDiverged = !reader.done && reader.u8() > 0;
+  const hasSamples = !reader.done && reader.u8() === fingerprintVersion;
   return {
     disk,
     diskPeakMs,
@@ -90,7 +101,9 @@ export function readHealthReport(reader: ByteReader): HealthReport {
     // Other characters could break the lines of FENCEPOST STATUS.
     ...(/^[\w.+-]{1,64}$/.test(version) && { version }),
     ...(usersFile !== undefined && { usersFile }),
-    ...(hasTls && { tls: readTlsReport(reader) }),
+    ...(tls !== undefined && { tls }),
+    ...(hasDiverged && { hasDiverged }),
+    ...(hasSamples && { samples: readSamples(reader) }),
   };
 }
 
@@ -106,13 +119,39 @@ function readTlsReport(reader: ByteReader): TlsReport {
   return { reloadCount, failures };
 }
 
+function writeSamples(writer: ByteWriter, partitions: Samples): void {
+  writer.u8(fingerprintVersion);
+  writer.varint(partitions.length);
+  for (const samples of partitions) {
+    writer.varint(samples.length);
+    for (const { index, term, fingerprint } of samples) {
+      writer.varint(index);
+      writer.varint(term);
+      writer.string(fingerprint);
+    }
+  }
+}
+
+function readSamples(reader: ByteReader): Samples {
+  const readSample = (): StateSample => ({
+    index: reader.varint(),
+    term: reader.varint(),
+    fingerprint: reader.string(),
+  });
+  return readList(reader, () => readList(reader, readSample));
+}
+
 function writeIds(writer: ByteWriter, ids: readonly number[]): void {
   writer.varint(ids.length);
   for (const id of ids) writer.varint(id);
 }
 
 function readIds(reader: ByteReader): readonly number[] {
-  const ids: number[] = [];
-  for (let count = reader.varint(); count > 0; count -= 1) ids.push(reader.varint());
-  return ids;
+  return readList(reader, () => reader.varint());
+}
+
+function readList<Item>(reader: ByteReader, readItem: () => Item): readonly Item[] {
+  const items: Item[] = [];
+  for (let count = reader.varint(); count > 0; count -= 1) items.push(readItem());
+  return items;
 }

@@ -93,11 +93,18 @@ export class Health {
   stateOf(nodeId: number): NodeState {
     const link = this.#linkStateOf(nodeId);
     if (link !== 'up') return link;
-    const disk = this.#findReport(nodeId)?.disk;
+    const { disk, hasDiverged } = this.#findReport(nodeId) ?? {};
+    if (hasDiverged) return 'diverged';
     if (disk === 'stalled') return 'stalled-disk';
     const id = replicaOf(nodeId, this.incarnationOf(nodeId));
     if (this.#lagsAnywhere(id)) return disk === 'slow' ? 'stalled-disk' : 'lagging';
     return disk === 'slow' ? 'slow-disk' : 'up';
+  }
+
+  /** The samples of a diverged node prove nothing about the others. */
+  findSamples(nodeId: number): HealthReport['samples'] {
+    const report = this.#findReport(nodeId);
+    return report?.hasDiverged ? undefined : report?.samples;
   }
 
   hasTokenWarning(nodeId: number): boolean {
@@ -144,6 +151,7 @@ export class Health {
     if (leader === self ? !partition.ready : !isReachable(this.#linkStateOf(nodeOf(leader)))) {
       return false;
     }
+    if (this.#findReport(nodeOf(leader))?.hasDiverged) return false;
     const laggards = this.#laggardsOf(partition).filter((id) => configuration.voters.includes(id));
     return laggards.length === 0 || 2 * laggards.length < configuration.voters.length;
   }
@@ -237,6 +245,8 @@ export class Health {
       interest: this.#interest(),
       usersFile: this.#options.usersFileState?.(),
       tls: this.#options.tlsReport?.(),
+      hasDiverged: this.#options.partitions.some(({ hasDiverged }) => hasDiverged),
+      samples: this.#options.partitions.map(({ samples }) => samples.finished),
       ...(this.#options.tokenWarning?.() !== undefined && { hasTokenWarning: true }),
       ...(this.#options.version !== undefined && { version: this.#options.version }),
     };

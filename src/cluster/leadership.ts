@@ -20,44 +20,57 @@ export function groupOf({ id, raft }: Partition): LedGroup {
 }
 
 /**
- * Returns the replica that should lead a partition. Partitions are assigned to the voters
+ * Returns the replica that should lead a partition. Partitions are assigned to the candidates
  * round-robin, so that leaders spread evenly. Every node computes the same result, so leadership
  * doesn't bounce between nodes.
  */
 export function preferredLeader(
   { id, configuration }: Pick<LedGroup, 'id' | 'configuration'>,
-  stays: (nodeId: number) => boolean = () => true,
-  pinnedTo?: number,
+  preferredIds: readonly number[] = [],
 ): ReplicaId {
-  const voters = configuration.voters
-    .filter((voter) => stays(nodeOf(voter)))
-    .sort((left, right) => left - right);
-  const pinned = voters.find((voter) => nodeOf(voter) === pinnedTo);
-  if (pinned !== undefined) return pinned;
-  return voters[id % Math.max(1, voters.length)] ?? NO_REPLICA;
+  return rankCandidates(id, configuration.voters, preferredIds)[0] ?? NO_REPLICA;
+}
+
+/** Returns the voters in `preferred-leaders`, or all if it names none. The best comes first. */
+function rankCandidates(
+  partition: number,
+  voters: readonly ReplicaId[],
+  preferredIds: readonly number[],
+): readonly ReplicaId[] {
+  const named = voters.filter((voter) => preferredIds.includes(nodeOf(voter)));
+  const sorted = [...(named.length > 0 ? named : voters)].sort((left, right) => left - right);
+  const first = partition % sorted.length;
+  return [...sorted.slice(first), ...sorted.slice(0, first)];
 }
 
 export interface Candidates {
   readonly self: number;
   /** Whether the node remains a voter. */
   readonly stays: (nodeId: number) => boolean;
-  /** Whether the node has been healthy for some time. */
+  /** Whether the node has been healthy for some time, and would keep the partition. */
   readonly isSteady: (nodeId: number) => boolean;
   /** The node that an operator chose to lead the partition. */
   readonly pinnedTo?: number | undefined;
+  readonly preferredIds?: readonly number[];
+  /** Whether one candidate is as good as another, because there are no leaders to spread. */
+  readonly hasOnePartition?: boolean;
 }
 
 /** Returns the replica to transfer leadership to; undefined if the leader should keep it. */
-export function transferTarget(
-  group: LedGroup,
-  { self, stays, isSteady, pinnedTo }: Candidates,
-): ReplicaId | undefined {
-  const preferred = preferredLeader(group, stays, pinnedTo);
-  const nodeId = nodeOf(preferred);
-  if (preferred === NO_REPLICA || nodeId === self || !isSteady(nodeId)) return undefined;
-  return group.configuration.outgoing.length === 0 && mayLead(group, preferred)
-    ? preferred
-    : undefined;
+export function transferTarget(group: LedGroup, candidates: Candidates): ReplicaId | undefined {
+  const { self, stays, isSteady, pinnedTo, preferredIds = [], hasOnePartition } = candidates;
+  if (group.configuration.outgoing.length > 0) return undefined;
+  const voters = group.configuration.voters.filter((voter) => stays(nodeOf(voter)));
+  const ranked = rankCandidates(group.id, voters, preferredIds);
+  const own = ranked.find((voter) => nodeOf(voter) === self);
+  const pinned = voters.find((voter) => nodeOf(voter) === pinnedTo);
+  const best = pinned ?? (hasOnePartition ? own : ranked[0]);
+  // A candidate gives way only to the best node. Another leader gives way to any candidate.
+  for (const id of [best, own, ...ranked].filter((each) => each !== undefined)) {
+    if (nodeOf(id) === self) break;
+    if (isSteady(nodeOf(id)) && mayLead(group, id)) return id;
+  }
+  return undefined;
 }
 
 /** Returns the most up-to-date voter that can take over when this node stops or leaves. */

@@ -64,7 +64,7 @@ export function takeCheckpoint(committed: CommittedState): StateCheckpoint {
     get meta() {
       return encodeMeta(
         { lastToken, tokenCeiling, flushedTokens },
-        digest.finish(),
+        digest.finish().digest,
         hasElementRows,
       );
     },

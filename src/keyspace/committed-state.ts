@@ -4,7 +4,7 @@ import type { IndexTable } from '../base/index-table.ts';
 import { limits } from '../base/limits.ts';
 import { Changes } from './changes.ts';
 import { type EditEffect, type LeaseEffect, resolve } from './collections/edit.ts';
-import { PendingDigest } from './digest.ts';
+import { hashBytes, mix, PendingDigest } from './digest.ts';
 import type { Effect } from './effect.ts';
 import { ExpiryQueue } from './expiry-queue.ts';
 import { hasExpired } from './holders.ts';
@@ -54,6 +54,7 @@ export class CommittedState {
   #hashedKey: ByteString = '';
   #keyHash: number;
   readonly #scripts = new Map<ByteString, ByteString>();
+  #scriptsHash = 0;
   #lastToken: Token = tokenOf(0);
   #tokenCeiling: Token = tokenOf(0);
   /** The number of leases deleted by flushes since the last checkpoint. */
@@ -120,12 +121,12 @@ export class CommittedState {
   }
 
   get stateDigest(): string {
-    return this.takeDigest().finish();
+    return this.takeDigest().finish().digest;
   }
 
   /** Returns the digest of the current state, most of whose work can be done later. */
   takeDigest(): PendingDigest {
-    const digest = new PendingDigest();
+    const digest = new PendingDigest(mix(this.#scriptsHash, this.#lastToken, this.#tokenCeiling));
     for (const database of this.#databases) database.addTo(digest);
     return digest;
   }
@@ -286,12 +287,13 @@ export class CommittedState {
       case 'actor':
         return undefined;
       case 'script':
-        this.#scripts.set(effect.sha1, effect.source);
+        this.restoreScript(effect.sha1, effect.source);
         this.#changedScripts.add(effect.sha1);
         return undefined;
       case 'flush-scripts':
         for (const sha1 of this.#scripts.keys()) this.#changedScripts.add(sha1);
         this.#scripts.clear();
+        this.#scriptsHash = 0;
         return undefined;
       default:
         return assertNever(effect);
@@ -329,6 +331,10 @@ export class CommittedState {
   }
 
   restoreScript(sha1: ByteString, source: ByteString): void {
+    const seed = hashBytes(sha1, 1);
+    const previous = this.#scripts.get(sha1);
+    if (previous !== undefined) this.#scriptsHash ^= hashBytes(previous, seed);
+    this.#scriptsHash ^= hashBytes(source, seed);
     this.#scripts.set(sha1, source);
   }
 

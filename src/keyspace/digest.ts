@@ -3,15 +3,17 @@ import { type Lease, valueTypes } from './lease.ts';
 
 /**
  * An incremental hash of a database: the sum of the hashes of its leases, in two 32-bit halves. It
- * verifies checkpoints and snapshots when they are read, and the simulator uses it to compare
- * replicas.
+ * verifies checkpoints and snapshots when they are read, and running replicas compare it.
  */
 export class StateHash {
   #high = 0;
   #low = 0;
+  /** The parts of the state that `digest` lacks, because its stored values must stay valid. */
+  #rest = 0;
   /** The lease that was hashed last, whose next version often has the same long value. */
   #latest: Lease | undefined;
   #latestText = 0;
+  #latestGrant = 0;
 
   add(lease: Lease): void {
     this.#count(lease, 1);
@@ -24,6 +26,11 @@ export class StateHash {
   addHash(other: StateHash): void {
     this.#high = (this.#high + other.#high) | 0;
     this.#low = (this.#low + other.#low) | 0;
+    this.addRest(other.#rest);
+  }
+
+  addRest(hash: number): void {
+    this.#rest = (this.#rest + hash) | 0;
   }
 
   /** 16 hexadecimal digits, all 0 if there are no leases. */
@@ -31,12 +38,19 @@ export class StateHash {
     return hex32(this.#high) + hex32(this.#low);
   }
 
+  /** Also covers grants, tokens and scripts. If its value changes, raise `fingerprintVersion`. */
+  get fingerprint(): string {
+    return this.digest + hex32(this.#rest);
+  }
+
   #count(lease: Lease, sign: 1 | -1): void {
     if (!hasSameText(lease, this.#latest)) this.#latestText = hashText(lease);
+    if (lease.grant !== this.#latest?.grant) this.#latestGrant = hashBytes(lease.grant, 1);
     this.#latest = lease;
     const text = this.#latestText;
     this.#low = (this.#low + sign * mix(text, lease.token, lease.expiresAtMs)) | 0;
     this.#high = (this.#high + sign * mix(~text, lease.serverExpiresAtMs, lease.db)) | 0;
+    this.#rest = (this.#rest + sign * Math.imul(this.#latestGrant, text | 1)) | 0;
   }
 }
 
@@ -44,6 +58,15 @@ export class StateHash {
 export class PendingDigest {
   readonly #hash = new StateHash();
   readonly #leases: Lease[] = [];
+
+  /** @param rest the hash of the state apart from its leases */
+  constructor(rest = 0) {
+    this.#hash.addRest(rest);
+  }
+
+  get leftCount(): number {
+    return this.#leases.length;
+  }
 
   addHash(hash: StateHash): void {
     this.#hash.addHash(hash);
@@ -60,9 +83,9 @@ export class PendingDigest {
     return leases.length === 0;
   }
 
-  finish(): string {
+  finish(): StateHash {
     this.advance(this.#leases.length);
-    return this.#hash.digest;
+    return this.#hash;
   }
 }
 
@@ -81,12 +104,15 @@ function hashText({ key, type, value, elements }: Lease): number {
   return hashBytes(value, Math.imul(hash ^ (0x1ff + valueTypes.indexOf(type)), fnvPrime));
 }
 
-/** Copies long strings to a buffer first, because reading them from there takes half the time. */
+/**
+ * Hashes the bytes that the log would store for the text. Copies long strings to a buffer first,
+ * because reading them from there takes half the time.
+ */
 export function hashBytes(text: ByteString, seed: number): number {
   let hash = seed;
   if (text.length < longStringBytes) {
     for (let at = 0; at < text.length; at += 1) {
-      hash = Math.imul(hash ^ text.charCodeAt(at), fnvPrime);
+      hash = Math.imul(hash ^ (text.charCodeAt(at) & 0xff), fnvPrime);
     }
     return hash;
   }

@@ -219,6 +219,7 @@ function nodesOf(
         clientTlsPort: hello?.clientTlsPort,
         redlockPort: hello?.redlockPort,
         state: cluster.health.stateOf(nodeId),
+        isDisputed: cluster.comparison.disputedIds.includes(nodeId),
         unreached: cluster.health.unreachedBy(nodeId),
         lastError: cluster.findLastError(nodeId),
         tlsFailures: cluster.health.findTlsFailures(nodeId),

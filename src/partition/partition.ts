@@ -1,5 +1,5 @@
 import type { ByteString } from '../base/byte-string.ts';
-import { assert, assertNever } from '../base/errors.ts';
+import { AssertionError, assert, assertNever } from '../base/errors.ts';
 import { limits } from '../base/limits.ts';
 import { timing } from '../base/timing.ts';
 import { Guard } from '../commands/guard/guard.ts';
@@ -10,6 +10,7 @@ import { isNote } from '../doctor/note.ts';
 import { type CommittedState, databaseCountWithHidden } from '../keyspace/committed-state.ts';
 import {
   type AppliedEffect,
+  type Effect,
   encodeEffects,
   type KeyEffect,
   keyOf,
@@ -37,6 +38,7 @@ import { type KeyChange, publishKeyEvents } from './key-events.ts';
 import { isTimeDue, LogClock, WaitClock } from './log-clock.ts';
 import { type Receipt, ReceiptWriter } from './receipts.ts';
 import { RecentWrites } from './recent-writes.ts';
+import { beginsPeriod, StateSamples } from './state-samples.ts';
 import { leaderLost, loseAll, type Waiter } from './waiter.ts';
 import { WithheldOutcomes } from './withheld-outcomes.ts';
 
@@ -111,6 +113,7 @@ export class Partition {
   readonly guard: Guard;
   /** Undefined in partition 0, and on a single node, where no request overtakes a delayed one. */
   readonly writes: RecentWrites | undefined;
+  readonly samples = new StateSamples();
   /** Running totals since the start. */
   readonly counts = {
     /** How often this replica became the leader. */
@@ -155,6 +158,7 @@ export class Partition {
   #ledTerm: Term = NO_TERM;
   #ready = false;
   #failed = false;
+  #hasDiverged = false;
   #monotonicMs: number;
   readonly #waitClock = new WaitClock();
   /** The number of leases that `expireDue` has expired in this turn. */
@@ -248,6 +252,11 @@ export class Partition {
   /** Whether the disk failed. If so, this replica never runs a command again. */
   get failed(): boolean {
     return this.#failed;
+  }
+
+  /** Whether this node's state is known to be wrong; see `diverge`. */
+  get hasDiverged(): boolean {
+    return this.#hasDiverged;
   }
 
   /**
@@ -351,14 +360,16 @@ export class Partition {
 
   /**
    * Proposes a time entry if log time would otherwise not advance (see `isTimeDue`). In a cluster,
-   * partition 0 always does, so that a hanging disk shows before a client needs it.
+   * partition 0 always does, so that a hanging disk shows before a client needs it. The other
+   * partitions join its write when a sample is due.
    */
   maybeProposeTime(check: number, checkMs: number): void {
     const { committed, nowMs, effectCount } = this.#keyspace;
     if (!this.#ready || effectCount > 0) return;
     const idleMs = this.#monotonicMs - this.#lastProposalMs;
     const leftMs = committed.nextExpiryMs - nowMs;
-    const isProbe = this.id === 0 && !this.isOnlyReplica && check % timing.probeChecks === 0;
+    const isWanted = this.id === 0 || beginsPeriod(this.raft.lastTimeMs, nowMs);
+    const isProbe = isWanted && !this.isOnlyReplica && check % timing.probeChecks === 0;
     const isDue = committed.anyExpires && isTimeDue({ check, checkMs, leftMs, idleMs });
     if (isProbe || isDue) this.#propose('time', NO_PAYLOAD);
   }
@@ -516,6 +527,13 @@ export class Partition {
     this.#held.fail(reason);
   }
 
+  /** Stops running commands for good. The replica still stores entries and votes. */
+  diverge(): void {
+    this.#hasDiverged = true;
+    this.#ready = false;
+    this.raft.becomeReluctant();
+  }
+
   #watchLocks(): void {
     const { doctor, guard } = this;
     this.#keyspace.watcher = doctor;
@@ -614,6 +632,9 @@ export class Partition {
       else this.#applyForeign(entry, tell);
       this.#scriptsIndex = entry.index;
     }
+    if (!this.isOnlyReplica && beginsPeriod(this.#appliedTimeMs, entry.timeMs)) {
+      this.samples.take(entry, this.#keyspace.committed, this.raft.lastTimeMs);
+    }
     this.#appliedIndex = entry.index;
     this.#appliedTerm = entry.term;
     this.#appliedTimeMs = entry.timeMs;
@@ -622,8 +643,22 @@ export class Partition {
 
   #applyForeign(entry: Entry, tell: EffectListener): void {
     const { effects, receipts } = this.#foreign.take(entry);
-    this.#keyspace.apply(effects, entry.timeMs, tell);
+    if (!this.#hasDiverged) this.#applyEffects(effects, entry, tell);
+    else for (const effect of effects) this.#applyEffects([effect], entry, tell);
     for (const receipt of receipts) this.onReceipt(receipt, entry.index);
+  }
+
+  /**
+   * A diverged replica skips an effect that doesn't fit, because the majority may need its vote.
+   */
+  #applyEffects(effects: readonly Effect[], { timeMs }: Entry, tell: EffectListener): void {
+    try {
+      this.#keyspace.apply(effects, timeMs, tell);
+    } catch (failure) {
+      if (!this.#hasDiverged) throw this.isOnlyReplica ? failure : withRecoveryAdvice(failure);
+      this.#invalidations.allChanged();
+      this.#onSkip?.();
+    }
   }
 
   /** Passes on a committed effect after it is applied. */
@@ -699,6 +734,7 @@ export class Partition {
   #maybeBecomeReady(): void {
     const { raft } = this;
     if (this.#failed || !this.#leadsStill() || !raft.leaderReady || raft.transferring) return;
+    if (this.#hasDiverged) return;
     if (this.#appliedIndex < raft.lastIndex) return;
     // Clients can reach this leader from now on. The grace period gives them time to renew their
     // leases.
@@ -738,6 +774,13 @@ export class Partition {
     this.receipts.drop();
     loseAll(turn, 'dropped', leaderLost);
   }
+}
+
+function withRecoveryAdvice(failure: unknown): unknown {
+  if (!(failure instanceof AssertionError)) return failure;
+  const what = `a committed entry doesn't fit this node's data (expected: ${failure.message})`;
+  const advice = 'see docs/operate/recover.md#a-node-has-different-data';
+  return new AssertionError(`${what}; ${advice}`, { cause: failure });
 }
 
 /**

@@ -28,6 +28,7 @@ export function tickElection(replica: Replica): void {
     return;
   }
   replica.electionTicks += 1;
+  if (replica.isReluctant) return;
   if (replica.electionTicks >= timeoutOf(replica)) startElection(replica);
 }
 
@@ -101,6 +102,7 @@ function giveWay(replica: Replica, from: ReplicaId, { lastIndex, lastTerm }: Pre
 /** Starts an election soon, in place of a pre-candidate whose log is behind. */
 function overtake(replica: Replica): void {
   const { role, electionTicks, electionTimeoutTicks } = replica;
+  if (replica.isReluctant) return startElection(replica);
   // A replica that has voted only recently waits for the result.
   const hasWaited = role === 'follower' && electionTicks >= electionTimeoutTicks;
   if (hasWaited || role === 'pre-candidate') campaignWithin(replica, 1);

@@ -225,6 +225,14 @@ export class Raft {
     this.#replica.isHeld = isHeld;
   }
 
+  /**
+   * A reluctant replica starts an election only in place of a candidate whose log is behind its
+   * own. It may have the only reachable copy of a committed entry, so that no other one can win.
+   */
+  becomeReluctant(): void {
+    this.#replica.isReluctant = true;
+  }
+
   /** Makes the next candidacy skip the terms below `term`, which another history may have used. */
   leapTerm(term: Term): void {
     this.#replica.candidacyTermMin = Math.max(this.#replica.candidacyTermMin, term);

@@ -112,6 +112,8 @@ export class Replica {
   writeTicks = 0;
   /** See `Raft.holdElections`. */
   isHeld = false;
+  /** See `Raft.becomeReluctant`. */
+  isReluctant = false;
   /** See `Raft.leapTerm`. */
   candidacyTermMin = 0;
   /** The election timer stands still for these ticks, while slow disks delay another candidate. */

@@ -48,6 +48,7 @@ export class Backups {
 
   /** Returns the first or the next piece of a client's backup, and null at its end. */
   async handle({ clientId, isNext, mayBeStale }: BackupRequest, clients: Clients): Promise<Reply> {
+    if (this.#options.partitions.some(({ hasDiverged }) => hasDiverged)) return DIVERGED;
     if (isNext) return await this.#next(clientId);
     // Otherwise, the backup could lack locks that were acknowledged before it began.
     const [failure] = await this.#options.catchUp();
@@ -95,6 +96,8 @@ export class Backups {
     if (this.#running === running) this.#running = undefined;
   }
 }
+
+const DIVERGED = error('ERR this node has different data than the majority; back up another node');
 
 const ALREADY_RUNNING = error('ERR another client is taking a backup from this node');
 

@@ -307,6 +307,8 @@ export class SnapshotSender {
 
   /** Sends a part once the number in flight and the connection's buffer allow it. */
   async #send(transfer: OutgoingTransfer, part: SnapshotPart): Promise<void> {
+    // The snapshot could give the wrong state a majority.
+    if (transfer.partition.hasDiverged) throw stopped('this node has diverged');
     while (transfer.unansweredCount >= limits.snapshotPartsInFlightMax && !transfer.failed) {
       await changed(transfer);
     }

@@ -1,3 +1,4 @@
+import { existsSync } from 'node:fs';
 import { FencepostError } from '../base/errors.ts';
 import { publicClusterId } from '../cluster/cluster-identity.ts';
 import { noMembers } from '../raft/configuration.ts';
@@ -8,6 +9,7 @@ import { encodeBackup } from './backup-format.ts';
 import { encodeCheckpointMeta } from './checkpointer.ts';
 import { markedAtMs } from './folder-mark.ts';
 import { writtenAtMs } from './fork.ts';
+import { markFileOf } from './incarnation-marks.ts';
 
 /* Reads the data folder of a stopped node, without changing it. */
 
@@ -21,8 +23,15 @@ interface StoppedNode {
 
 /** @throws FencepostError `BAD_OPTION`, `DATA_…` */
 export async function openStopped(folder: string): Promise<StoppedNode> {
-  if (Store.findIdentity(folder) === undefined) {
+  const identity = Store.findIdentity(folder);
+  if (identity === undefined) {
     throw new FencepostError('BAD_OPTION', `${folder} isn't a data folder that this user can read`);
+  }
+  const mark = markFileOf(folder, 'diverged', identity.incarnation);
+  if (existsSync(mark)) {
+    const advice = `use another node or a backup; if there is none, delete ${mark} to accept that`;
+    const what = `${folder} has different data than the majority had`;
+    throw new FencepostError('DATA_FOLDER_UNUSABLE', `${what}: ${advice}`);
   }
   const store = await Store.open({ folder, readOnly: true, onFailure: () => undefined });
   try {

@@ -63,11 +63,12 @@ export function sharedSettingsOf(config: Config, log: Logger): SharedSettings {
   };
 }
 
-/** Ignores the order of patterns, the spelling of a percentage, and the token of a first start. */
+/** Ignores the order of lists, the spelling of a percentage, and the token of a first start. */
 function comparableText(config: Config, name: (typeof sharedSettingNames)[number]): string {
   if (name === 'max-ttl' || name === 'command-time-limit') return String(config.number(name));
   const text = config.text(name);
   if (name === 'tokens-above') return text === 'now' ? text : '0';
+  if (name === 'preferred-leaders') return [...new Set(text.split(/, ?/))].sort().join();
   if (name === 'lease-guard') return String(leaseGuardOf(text));
   return [...new Set(splitPatterns(text))].sort().join(' ');
 }

@@ -4,6 +4,7 @@ import {
   hasOnePartition,
   noDataText,
 } from '../commands/server/cluster-view.ts';
+import { describeNode } from '../commands/server/node-state.ts';
 import type { Backend } from '../http/types.ts';
 import type { RunningNode } from '../node/node.ts';
 
@@ -35,6 +36,7 @@ export function readinessOf(node: RunningNode, cluster: () => ClusterView): Back
     const isOutside = hasNoData(groups) && groups.every(({ leader }) => leader === 0);
     return {
       ...(isOutside && { cluster: noDataText(view.self) }),
+      ...(state === 'diverged' && { data: describeNode(view.self, state) }),
       leaders: unserved.length === 0 ? '' : `${subject} ${lack}`,
       replicas: state === 'lagging' ? lagging : joining,
       disk: state === 'stalled-disk' ? 'the disk is not completing writes' : '',

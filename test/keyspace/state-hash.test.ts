@@ -30,7 +30,7 @@ test('a digest that is computed in steps equals the one that is computed at once
     pending.addLease({ ...lease, key });
   }
   expect([2, 2, 2].map((count) => pending.advance(count))).toEqual([false, false, true]);
-  expect(pending.finish()).toBe(hash.digest);
+  expect(pending.finish().digest).toBe(hash.digest);
 });
 
 test('a hash and a string with the same bytes have different hashes', () => {

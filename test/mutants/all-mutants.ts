@@ -1,6 +1,7 @@
 import { classes } from './classes.ts';
 import { connectionMutants } from './connection-mutants.ts';
 import { containmentMutants } from './containment-mutants.ts';
+import { divergenceMutants } from './divergence-mutants.ts';
 import { doctorMutants } from './doctor-mutants.ts';
 import { electionMutants } from './election-mutants.ts';
 import { forwardingMutants } from './forwarding-mutants.ts';
@@ -30,6 +31,7 @@ export const mutants: readonly Mutant[] = [
   ...heartbeatMutants,
   ...rollbackMutants,
   ...healthMutants,
+  ...divergenceMutants,
   ...doctorMutants,
   ...containmentMutants,
 ];

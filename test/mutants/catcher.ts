@@ -11,6 +11,7 @@ export type CatcherOptions = Pick<Mutant, 'catcher' | 'nodes' | 'needs' | 'clien
 export function openCatcher(options: CatcherOptions): Promise<RunSeed> {
   if (options.catcher === 'routing') return openRouting();
   if (options.catcher === 'failing-writes') return openFailingWrites();
+  if (options.catcher === 'divergence') return openDivergence();
   if (options.catcher === 'comparison') return openComparison(options);
   return options.catcher === 'core' ? openCore() : openSimulator(options);
 }
@@ -65,6 +66,14 @@ async function openRouting(): Promise<RunSeed> {
       invariant = `assertion: ${messageOf(failure)}`;
     }
     return { invariant, message: invariant ?? '', simulatedMs: 0 };
+  };
+}
+
+async function openDivergence(): Promise<RunSeed> {
+  const { runDivergence } = await import('../sim/divergence.ts');
+  return async (seed) => {
+    const message = await runDivergence(seed).then(() => undefined, messageOf);
+    return { invariant: message?.split(':')[0], message: message ?? '', simulatedMs: 0 };
   };
 }
 

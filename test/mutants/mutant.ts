@@ -13,7 +13,8 @@ export interface Edit {
  * The program that searches for the bug: the simulator, also with mostly Redlock clients, mostly
  * careless clients, one sick part at a time, `--tokens-above now` or delayed lock clients, or
  * random tests of the Raft core alone, or of routing on nodes whose disks never fail, or the
- * comparison with separate Redis servers, or commands that throw at each of their writes.
+ * comparison with separate Redis servers, or commands that throw at each of their writes, or a
+ * simulated cluster with a wrong replica.
  */
 export const catchers = [
   'simulator',
@@ -26,6 +27,7 @@ export const catchers = [
   'routing',
   'comparison',
   'failing-writes',
+  'divergence',
 ] as const;
 
 export type Catcher = (typeof catchers)[number];

@@ -14,7 +14,9 @@ export const rollbackMutants: readonly Mutant[] = [
     breaks: 'a power failure removes the mark of a rollback',
     nodes: 3,
     needs: ['rollback'],
-    edits: [{ file: 'src/recovery/rollback-mark.ts', from: 'syncFolder(disk, folder);', to: '' }],
+    edits: [
+      { file: 'src/recovery/incarnation-marks.ts', from: 'syncFolder(disk, folder);', to: '' },
+    ],
   },
   {
     name: 'rollback-imagined',

@@ -77,6 +77,7 @@ const termsPerIndex = 2 ** 31;
 export class GroupChecker {
   readonly partition: number;
   readonly counts: GroupCounts = { leaders: 0, committed: 0, cuts: 0 };
+  readonly #corruptedIds: ReadonlySet<number> | undefined;
   readonly #book: LeaseBook;
   readonly #edits = new EditResolver();
   readonly #seen = new Map<number, Seen>();
@@ -92,10 +93,13 @@ export class GroupChecker {
   constructor(options: {
     readonly partition: number;
     readonly founders: readonly ReplicaId[];
+    /** See `World.corruptedIds`. */
+    readonly corruptedIds?: ReadonlySet<number>;
     readonly book: LeaseBook;
     readonly onCommitted: OnCommitted;
   }) {
     const { partition, founders, book, onCommitted } = options;
+    this.#corruptedIds = options.corruptedIds;
     this.#onCommitted = onCommitted;
     this.partition = partition;
     this.#book = book;
@@ -309,6 +313,7 @@ export class GroupChecker {
     check(committed !== undefined, 'state machine safety', () => {
       return `node ${nodeId} has applied ${index} of ${this.#name}, which is uncommitted`;
     });
+    if (this.#corruptedIds?.has(nodeId)) return;
     const { committed: state } = partition.keyspace;
     const digest = `${state.stateDigest}/${state.lastToken}`;
     if (committed.digest === '') committed.digest = digest;

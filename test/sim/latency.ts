@@ -32,6 +32,9 @@ interface Sample {
   readonly electionCount: number;
 }
 
+/** Each `World` changes the limits. */
+const productionLimits = { ...limits };
+
 const settleMs = 10_000;
 const quietMs = 20_000;
 const replyMsMax = 60_000;
@@ -46,7 +49,7 @@ export async function measureLatency(
   const lines = [['round trip ms', ...times, 'errors', 'needless elections']];
   for (const roundTripMs of roundTripsMs) {
     const samples: Sample[] = [];
-    const profile = profileOf(nodes, roundTripMs);
+    const profile = quietProfileOf(nodes, roundTripMs);
     for (let at = 0; at < seeds; at += 1) samples.push(await measureSeed(seed + at, profile));
     const all = (name: keyof Sample): readonly number[] => samples.map((each) => each[name]);
     const spread = (name: keyof Sample): readonly string[] =>
@@ -66,7 +69,7 @@ export async function measureLatency(
 }
 
 /** Returns a cluster without faults or clients of its own. */
-function profileOf(nodeCount: number, roundTripMs: number): Profile {
+export function quietProfileOf(nodeCount: number, roundTripMs: number): Profile {
   const drawn = drawProfile(new Prng(1), { nodeCount });
   const reliable = { lossOneIn: 0, duplicateOneIn: 0, holdBackOneIn: 0 };
   return {
@@ -83,12 +86,15 @@ function profileOf(nodeCount: number, roundTripMs: number): Profile {
     pipelineClientCount: 0,
     batchClientCount: 0,
     redlockClientCount: 0,
+    workerClientCount: 0,
+    lateClientCount: 0,
+    hasOverload: false,
     upgradeAtMs: 0,
     network: { ...reliable, delayMicrosMax: 8, delayMicrosMin: roundTripMs * 500 },
     disk: { onLoop: false, syncMicrosMax: 1_000 },
     drift: 0,
     longTurnOneIn: 1_000_000,
-    knobs: { ...drawn.knobs, ...limits },
+    knobs: { ...drawn.knobs, ...productionLimits },
   };
 }
 

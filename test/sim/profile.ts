@@ -46,6 +46,8 @@ export interface Profile {
   readonly hasSickParts?: boolean;
   /** Whether the nodes have `--tokens-above now`. */
   readonly hasClockTokens?: boolean;
+  /** The `--preferred-leaders` of each node. */
+  readonly preferredLeaders?: readonly string[];
   /** Whether an `OverloadClient` may run. */
   readonly hasOverload?: boolean;
   /** The average time between two faults. */
@@ -177,6 +179,12 @@ export function isClockSeed(seed: number): boolean {
 /** Returns whether a seed has `LateLockClient` even without `--late-locks`. */
 export function isLateLockSeed(seed: number): boolean {
   return seed >= firstHighSeed && seed % 3 === 1;
+}
+
+/** Returns how often the replicas compare their state. Short intervals meet more of the faults. */
+export function comparisonMsOf(seed: number): number {
+  if (seed < firstHighSeed) return Number.POSITIVE_INFINITY;
+  return seed % 2 === 0 ? 10_000 : 1_000;
 }
 
 export function drawProfile(prng: Prng, options: ProfileOptions): Profile {

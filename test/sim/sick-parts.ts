@@ -270,8 +270,9 @@ function ledCountOf({ process }: SimNode, only?: number): number {
 }
 
 /** Returns the state that `fencepost cluster status` shows. */
-function stateAt({ process }: SimNode): string {
+export function stateAt({ process }: SimNode): string {
   const reply = process?.view && statusReply(process.view, { usesTls: false });
-  const texts: readonly string[] = JSON.stringify(reply ?? '').match(/(?<="value":")[^"]*/g) ?? [];
+  const texts: readonly string[] =
+    JSON.stringify(reply ?? '').match(/(?<="value":")(\\.|[^"])*/g) ?? [];
   return texts[texts.indexOf('state') + 1] ?? 'nothing';
 }

@@ -353,8 +353,10 @@ export class SimProcess implements DiskUser {
   }
 
   #clusterParts({ store, partitions }: OpenedData, start: ClusterStart): ClusterParts {
-    const { clock, observer } = this.#options;
+    const { clock, observer, profile, nodeId } = this.#options;
+    const values = new Map([['preferred-leaders', profile.preferredLeaders?.[nodeId - 1] ?? '']]);
     return new ClusterParts(start, {
+      settings: profile.preferredLeaders && { read: () => values, adopt: () => undefined },
       partitions,
       memoryBytesMax: () => 2 ** 30,
       store: watchSnapshots(store, observer, () => this.#alive),

@@ -22,6 +22,7 @@ import { Network, type NetworkPort } from './network.ts';
 import { Operator } from './operator.ts';
 import { PipelineChecker } from './pipeline-checker.ts';
 import {
+  comparisonMsOf,
   drawProfile,
   isClockSeed,
   isLateLockSeed,
@@ -119,6 +120,8 @@ export class World {
    * Whether promises may have been resolved, so that microtasks must run before the next event.
    */
   drainDue = false;
+  /** The nodes whose state a scenario has changed; see `divergence.ts`. */
+  readonly corruptedIds = new Set<number>();
   restartCount = 0;
   installCount = 0;
   handoverCount = 0;
@@ -145,7 +148,7 @@ export class World {
     this.profile =
       options.profile ?? drawProfile(prng, { ...options, hasClockTokens, hasLateLocks });
     const { profile, scheduler, tokens } = this;
-    Object.assign(limits, profile.knobs);
+    Object.assign(limits, { comparisonMs: comparisonMsOf(seed) }, profile.knobs);
     this.#trace =
       options.trace === undefined ? undefined : new StateTrace(scheduler, options.trace);
     this.book = new LeaseBook(
@@ -246,6 +249,7 @@ export class World {
           return `${partition.waitingCount} outcomes wait in partition ${partition.id}`;
         });
       }
+      this.#checkComparison(node);
       const records = node.process?.turnsInFlight ?? 0;
       check(records <= recordsMax, 'queues stay within their limits', () => `${records} records`);
     }
@@ -263,6 +267,17 @@ export class World {
       if (!keys.has(partition)) keys.set(partition, key);
     }
     return [...keys.values()];
+  }
+
+  #checkComparison({ nodeId, process }: SimNode): void {
+    const describe = (): string => `node ${nodeId}`;
+    const isDisputed = (process?.cluster?.comparison.disputedIds.length ?? 0) > 0;
+    check(!isDisputed || this.corruptedIds.size > 0, 'equal replicas cause no report', describe);
+    for (const { hasDiverged, ready } of process?.partitions ?? []) {
+      if (!hasDiverged) continue;
+      check(this.corruptedIds.has(nodeId), 'only a wrong replica is outvoted', describe);
+      check(!ready, 'a diverged node runs no commands', describe);
+    }
   }
 
   /** Reconnects one node after another, so that its peers learn of its new protocol version. */
@@ -302,7 +317,13 @@ export class World {
         if (group) this.late.committed(effects, group.appendedAtMicros(entry), group.counts);
         this.tokens.committed({ partition, term: entry.term }, effects);
       };
-      return new GroupChecker({ partition, founders, book, onCommitted });
+      return new GroupChecker({
+        partition,
+        founders,
+        book,
+        onCommitted,
+        corruptedIds: this.corruptedIds,
+      });
     });
   }
 

@@ -67,8 +67,9 @@ async function waitUntilOk(waitMs: number, options: CallOptions): Promise<Answer
 }
 
 /**
- * `fencepost cluster add | promote | remove | transfer`: changes the cluster and waits until the
- * change is complete. The cluster completes the change even if this command is interrupted.
+ * `fencepost cluster add | promote | remove | replace | transfer`: changes the cluster and waits
+ * until the change is complete. The cluster completes the change even if this command is
+ * interrupted.
  *
  * @param args the subcommand of FENCEPOST and its arguments
  * @returns the exit code
@@ -80,11 +81,17 @@ export async function changeCluster(
   const answer = await sendCommand(['FENCEPOST', ...args], options);
   if (!answer.ok) return answer.exitCode;
   const [action, id = ''] = args;
+  if (action === 'replace') {
+    options.output.write(`node ${id} is copying the data of the other nodes\n`);
+    return await showCluster(options, { wait: copyMsMax });
+  }
   const isLearner = action === 'add' && !(await isMeantToVote(id, options));
   const hint = isLearner ? '; a new node votes once it is promoted' : '';
   options.output.write(`${outcomeOf(args)}${hint}\n`);
   return exitCodes.done;
 }
+
+const copyMsMax = 300_000;
 
 /** A node that replaces a voter needs no promotion. */
 async function isMeantToVote(id: string, options: CallOptions): Promise<boolean> {
@@ -224,10 +231,12 @@ function waitingLines(partitions: ClusterStatus['partitions']): string {
 
 /** These don't change the exit code: a rolling change of a setting waits for it after each node. */
 function warningLines(status: ClusterStatus): string {
-  const { differingSettings, clockWarning, tokenWarning, usersWarning } = status;
+  const { differingSettings, clockWarning, tokenWarning, usersWarning, leadersWarning } = status;
   const lines = [
     ...differingSettings.map(({ name, values }) => `${name} differs: ${values}`),
-    ...[clockWarning, tokenWarning, usersWarning].filter((text) => text !== undefined),
+    ...[clockWarning, tokenWarning, usersWarning, leadersWarning].filter(
+      (text) => text !== undefined,
+    ),
   ].map((text) => `warning: ${text}\n`);
   return lines.length === 0 ? '' : `\n${lines.join('')}`;
 }

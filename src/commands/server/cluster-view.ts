@@ -2,7 +2,7 @@ import type { ByteString } from '../../base/byte-string.ts';
 import { decodeText, quoteText } from '../../base/lossless-text.ts';
 import { protocolVersions } from '../../base/versions.ts';
 import { SLOT_COUNT } from '../../keyspace/slot.ts';
-import { type NodeState, nodeStates } from './node-state.ts';
+import { describeNode, type NodeState } from './node-state.ts';
 
 /** The role of a node in the Raft groups. `mixed` means that it is a voter in only some of them. */
 export type ClusterNodeRole = 'voter' | 'learner' | 'mixed';
@@ -33,6 +33,8 @@ export interface ClusterNode {
   /** By peer, why the member couldn't open its link to that peer again. */
   readonly tlsFailures?: ReadonlyMap<number, string> | undefined;
   readonly usersFile?: UsersFileState | undefined;
+  /** Whether its data differs from another member's, but no majority shows which is right. */
+  readonly isDisputed?: boolean;
   readonly role: ClusterNodeRole;
   /** The role that an operator has requested for the member, until the change is complete. */
   readonly requestedRole?: 'voter' | 'learner' | 'removed' | undefined;
@@ -57,9 +59,23 @@ export const sharedSettingNames = [
   'lease-guard',
   'max-ttl',
   'notify-keyspace-events',
+  'preferred-leaders',
   'tokens-above',
   'unique-owners',
 ] as const;
+
+/** Returns the nodes in `preferred-leaders`. Releases up to 0.6.0 report no such setting. */
+export function preferredIdsOf(settings: ClusterNode['settings']): readonly number[] {
+  return settings?.get('preferred-leaders')?.match(/\d+/g)?.map(Number) ?? [];
+}
+
+/** A mistyped ID can't be refused at the start, because the node may be added later. */
+export function findLeadersWarning(nodes: readonly ClusterNode[]): string | undefined {
+  const namedIds = new Set(nodes.flatMap(({ settings }) => preferredIdsOf(settings)));
+  for (const { nodeId, role } of nodes) if (role !== 'learner') namedIds.delete(nodeId);
+  if (namedIds.size === 0) return undefined;
+  return `preferred-leaders names ${nameNodes([...namedIds])}, but only voters can lead`;
+}
 
 /** Returns the port of a node for clients like this one, with or without TLS. */
 export function portFor(
@@ -151,6 +167,7 @@ export type AdminRequest =
   | { readonly kind: 'add'; readonly nodeId: number; readonly address: string }
   | { readonly kind: 'remove'; readonly nodeId: number }
   | { readonly kind: 'promote'; readonly nodeId: number }
+  | { readonly kind: 'replace'; readonly nodeId: number }
   | {
       readonly kind: 'transfer';
       readonly partition: number | 'all';
@@ -184,18 +201,30 @@ export function redundancyOf(groups: readonly ClusterGroup[]): Redundancy {
   return { voterCount, reachableCount: voterCount - (worst?.unreachable.length ?? 0) };
 }
 
-/** Names sick voters, broken links between voters and TLS failures, but no nodes that are down. */
+/**
+ * Names sick voters, their broken links, wrong data and TLS failures, but no nodes that are down.
+ */
 export function problemsOf(nodes: readonly ClusterNode[]): readonly string[] {
   const voters = nodes.filter(({ role }) => role !== 'learner');
   const problems = voters.flatMap(({ nodeId, state, unreached }) => {
     const missed = voters.filter((other) => unreached.includes(other.nodeId));
-    const isSick = state !== 'up' && state !== 'connecting' && state !== 'down';
+    const isSick = !['up', 'connecting', 'down', 'diverged'].includes(state);
     return [
-      ...(isSick ? [`node ${nodeId} ${nodeStates[state]}`] : []),
+      ...(isSick ? [describeNode(nodeId, state)] : []),
       ...missed.map((other) => `node ${nodeId} does not reach node ${other.nodeId}`),
     ];
   });
-  return [...problems, ...tlsProblemsOf(nodes)];
+  return [...problems, ...dataProblemsOf(nodes), ...tlsProblemsOf(nodes)];
+}
+
+/** Includes learners, because an operator may promote them. */
+function dataProblemsOf(nodes: readonly ClusterNode[]): readonly string[] {
+  const diverged = nodes.filter(({ state }) => state === 'diverged');
+  const problems = diverged.map(({ nodeId, state }) => describeNode(nodeId, state));
+  const disputedIds = nodes.filter(({ isDisputed }) => isDisputed).map(({ nodeId }) => nodeId);
+  if (disputedIds.length === 0) return problems;
+  const advice = 'see docs/operate/recover.md#a-node-has-different-data';
+  return [...problems, `${nameNodes(disputedIds)} disagree about the data (${advice})`];
 }
 
 /** Names each error once, because nodes that share a certificate all have the same. */

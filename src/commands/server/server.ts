@@ -226,7 +226,7 @@ const configSet: Command = {
 
 /** CONFIG SET accepts the present value of the others, which changes nothing. */
 const liveSharedNames: readonly string[] = sharedSettingNames.filter(
-  (name) => name !== 'lease-guard' && name !== 'tokens-above',
+  (name) => !['lease-guard', 'preferred-leaders', 'tokens-above'].includes(name),
 );
 
 /** Passes the changes of shared settings on to all nodes; see `cluster/setting-changes.ts`. */

@@ -1,0 +1,51 @@
+import { limits } from '../base/limits.ts';
+import type { CommittedState } from '../keyspace/committed-state.ts';
+import type { PendingDigest } from '../keyspace/digest.ts';
+import type { Entry } from '../raft/types.ts';
+
+/** The hash of a replica's state after one entry. */
+export interface StateSample {
+  readonly index: number;
+  readonly term: number;
+  readonly fingerprint: string;
+}
+
+/**
+ * Returns whether the state is sampled after an entry. That depends only on the log, so all
+ * replicas choose the same entries without a message.
+ */
+export function beginsPeriod(previousTimeMs: number, timeMs: number): boolean {
+  const { comparisonMs } = limits;
+  return Math.floor(timeMs / comparisonMs) > Math.floor(previousTimeMs / comparisonMs);
+}
+
+/** The latest samples of a replica, for `cluster/state-comparison.ts`. */
+export class StateSamples {
+  #finished: readonly StateSample[] = [];
+  #pending: (Omit<StateSample, 'fingerprint'> & { readonly digest: PendingDigest })[] = [];
+
+  /** The oldest comes first. */
+  get finished(): readonly StateSample[] {
+    return this.#finished;
+  }
+
+  /** @param lastTimeMs the time at the log's end. No peer has kept a sample from long before it */
+  take({ index, term, timeMs }: Entry, state: CommittedState, lastTimeMs: number): void {
+    if (lastTimeMs - timeMs > limits.sampleCountMax * limits.comparisonMs) return;
+    const sample = { index, term, digest: state.takeDigest() };
+    this.#pending = [...this.#pending, sample].slice(-limits.sampleCountMax);
+  }
+
+  /** Hashes up to `countMax` leases, and returns their number. */
+  advance(countMax: number): number {
+    const [first] = this.#pending;
+    if (first === undefined) return 0;
+    const { index, term, digest } = first;
+    const { leftCount } = digest;
+    if (!digest.advance(countMax)) return countMax;
+    this.#pending.shift();
+    const sample = { index, term, fingerprint: digest.finish().fingerprint };
+    this.#finished = [...this.#finished, sample].slice(-limits.sampleCountMax);
+    return leftCount;
+  }
+}
