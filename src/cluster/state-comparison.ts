@@ -51,8 +51,8 @@ export class StateComparison {
   tick(): void {
     const { partitions, onRejected } = this.#options;
     if (this.isReplaced) return onRejected?.(new FencepostError('DATA_REPLACED', replacedText));
-    let leftCount: number = limits.sampledLeasesPerTick;
-    for (const { samples } of partitions) leftCount -= samples.advance(leftCount);
+    let leftCount: number = limits.digestedLeasesPerTurn;
+    for (const { samples } of partitions) leftCount = samples.advance(leftCount);
   }
 
   check(nodeIds: readonly number[]): void {

@@ -60,7 +60,10 @@ export function takeCheckpoint(committed: CommittedState): StateCheckpoint {
   const { lastToken, tokenCeiling, hasElementRows } = committed;
   const digest = committed.takeDigest();
   return {
-    prepare: () => digest.advance(limits.digestedLeasesPerTurn),
+    prepare: () => {
+      digest.advance(limits.digestedLeasesPerTurn);
+      return digest.isComplete;
+    },
     get meta() {
       return encodeMeta(
         { lastToken, tokenCeiling, flushedTokens },

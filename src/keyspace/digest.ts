@@ -57,37 +57,47 @@ export class StateHash {
 /** The hash of a state at one time. Leases are immutable, so they can be hashed later, in steps. */
 export class PendingDigest {
   readonly #hash = new StateHash();
-  readonly #leases: Lease[] = [];
+  readonly #groups: LeaseGroup[] = [];
 
   /** @param rest the hash of the state apart from its leases */
   constructor(rest = 0) {
     this.#hash.addRest(rest);
   }
 
-  get leftCount(): number {
-    return this.#leases.length;
+  get isComplete(): boolean {
+    return this.#groups.length === 0;
   }
 
   addHash(hash: StateHash): void {
     this.#hash.addHash(hash);
   }
 
-  addLease(lease: Lease): void {
-    this.#leases.push(lease);
+  addGroup(group: LeaseGroup): void {
+    this.#groups.push(group);
   }
 
-  /** Hashes up to so many leases. Returns whether none is left. */
-  advance(count: number): boolean {
-    const leases = this.#leases;
-    for (const lease of leases.splice(Math.max(0, leases.length - count))) this.#hash.add(lease);
-    return leases.length === 0;
+  /** Hashes about so many leases, and returns the unused part of that number. */
+  advance(count: number): number {
+    let leftCount = count;
+    while (leftCount > 0 && !this.isComplete) {
+      const leases = this.#groups.pop()?.() ?? [];
+      for (const lease of leases) this.#hash.add(lease);
+      leftCount -= groupCost + leases.length;
+    }
+    return leftCount;
   }
 
   finish(): StateHash {
-    this.advance(this.#leases.length);
+    this.advance(Number.POSITIVE_INFINITY);
     return this.#hash;
   }
 }
+
+/** Returns the same leases, whenever it is called. */
+export type LeaseGroup = () => readonly Lease[];
+
+/** Reading a group takes as long as hashing so many leases. */
+const groupCost = 4;
 
 function hasSameText({ key, type, value, elements }: Lease, other: Lease | undefined): boolean {
   return (

@@ -2,7 +2,7 @@ import { ByteSlots, IntegerList, offsetOf } from '../base/byte-slots.ts';
 import { type ByteString, writeByteString } from '../base/byte-string.ts';
 import { assertFatal } from '../base/errors.ts';
 import { limits } from '../base/limits.ts';
-import { type PendingDigest, StateHash } from './digest.ts';
+import { type LeaseGroup, type PendingDigest, StateHash } from './digest.ts';
 import { packedGrantOf } from './grant.ts';
 import { type Lease, leaseOf, NEVER, tokenOf, valueBytesOf, valueTypes } from './lease.ts';
 
@@ -144,11 +144,9 @@ export class LeaseRows {
     digest.addHash(this.#hash);
     if (this.#objectCount === 0) return;
     for (const chunk of this.#chunks) {
-      for (let at = 0; chunk !== undefined && at < rowsPerChunk; at += 1) {
-        if (chunk.states[at] === SETTLED || chunk.addresses[at] !== NO_SLOT) continue;
-        const lease = chunk.objects[at];
-        if (lease !== undefined) digest.addLease(lease);
-      }
+      if (chunk === undefined) continue;
+      chunk.unhashed ??= unhashedLeasesOf(chunk);
+      digest.addGroup(chunk.unhashed);
     }
   }
 
@@ -242,6 +240,7 @@ export class LeaseRows {
   }
 
   #fill(chunk: Chunk, at: number, lease: Lease, isOld: boolean): void {
+    if (chunk.unhashed !== undefined) detachUnhashed(chunk);
     const textBytes = textBytesOf(lease);
     this.#count(textBytes, 1);
     chunk.ends[at] = lease.serverExpiresAtMs;
@@ -254,6 +253,7 @@ export class LeaseRows {
   }
 
   #clear(chunk: Chunk, at: number, lease: Lease): void {
+    if (chunk.unhashed !== undefined) detachUnhashed(chunk);
     const textBytes = textBytesOf(lease);
     this.#count(textBytes, -1);
     const address = chunk.addresses[at] ?? NO_SLOT;
@@ -272,6 +272,7 @@ export class LeaseRows {
 
   /** Drops the object of a short lease. A lease that has only been read is packed already. */
   #drop(chunk: Chunk, at: number): void {
+    if (chunk.unhashed !== undefined) detachUnhashed(chunk);
     const lease = chunk.objects[at];
     assertFatal(lease !== undefined, 'the row has an object');
     if (chunk.addresses[at] === NO_SLOT) this.#pack(chunk, at, lease);
@@ -416,6 +417,8 @@ interface Chunk {
    * `listPositions`.
    */
   freeAt: number;
+  /** The leases that a `PendingDigest` has yet to hash. Set until the chunk changes. */
+  unhashed: LeaseGroup | undefined;
   readonly objects: (Lease | undefined)[];
   readonly ends: Float64Array;
   /** The slot that contains the key, value and grant, in this order; or `NO_SLOT`. */
@@ -438,6 +441,24 @@ interface Chunk {
   readonly states: Uint8Array;
 }
 
+/** Finds the leases only on demand, because visiting a million rows at once takes 10 ms. */
+function unhashedLeasesOf({ objects, states, addresses }: Chunk): LeaseGroup {
+  let leases: readonly Lease[] | undefined;
+  return () => {
+    leases ??= objects.filter(
+      (lease, at): lease is Lease =>
+        lease !== undefined && states[at] !== SETTLED && addresses[at] === NO_SLOT,
+    );
+    return leases;
+  };
+}
+
+/** Called before a chunk changes, so that pending digests keep its present leases. */
+function detachUnhashed(chunk: Chunk): void {
+  chunk.unhashed?.();
+  chunk.unhashed = undefined;
+}
+
 const columnBytes = 5 * 8 + 4 * 4 + 3 * 2 + 3;
 
 /** Includes the reference to the object. */
@@ -453,6 +474,7 @@ function newChunk(number: number): Chunk {
     number,
     usedCount: 0,
     freeAt: 0,
+    unhashed: undefined,
     objects: new Array<Lease | undefined>(rowsPerChunk).fill(undefined),
     ends: new Float64Array(buffer, startOf(0), rowsPerChunk),
     addresses: new Float64Array(buffer, startOf(8), rowsPerChunk),

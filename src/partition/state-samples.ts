@@ -36,13 +36,13 @@ export class StateSamples {
     this.#pending = [...this.#pending, sample].slice(-limits.sampleCountMax);
   }
 
-  /** Hashes up to `countMax` leases, and returns their number. */
-  advance(countMax: number): number {
+  /** See `PendingDigest.advance`. */
+  advance(count: number): number {
     const [first] = this.#pending;
-    if (first === undefined) return 0;
+    if (first === undefined) return count;
     const { index, term, digest } = first;
-    const { leftCount } = digest;
-    if (!digest.advance(countMax)) return countMax;
+    const leftCount = digest.advance(count);
+    if (!digest.isComplete) return leftCount;
     this.#pending.shift();
     const sample = { index, term, fingerprint: digest.finish().fingerprint };
     this.#finished = [...this.#finished, sample].slice(-limits.sampleCountMax);
