@@ -2,6 +2,7 @@ import { randomUUID } from 'node:crypto';
 import { setMaxListeners } from 'node:events';
 import { hostname } from 'node:os';
 import { findErrorKind } from '../base/error-kind.ts';
+import { ownerWithMinimumHold } from '../base/minimum-hold.ts';
 import { changesConnection, isRepeatable, keyPositionsOf, type Words } from './command-keys.ts';
 import { Unanswered } from './connection.ts';
 import { Databases } from './databases.ts';
@@ -102,6 +103,11 @@ export class FencepostClient {
    */
   async acquire(name: Bytes | readonly Bytes[], options: AcquireOptions): Promise<Lock> {
     return await this.#acquireOrThrow(this.#databases.selected, name, options);
+  }
+
+  /** @internal For `fencepost run`: the lock stays held for `holdMsMin`, even if it is released. */
+  async acquireForAtLeast(name: string, options: AcquireOptions, holdMsMin: number): Promise<Lock> {
+    return await this.#acquireOrThrow(this.#databases.selected, name, options, holdMsMin);
   }
 
   /** Like `acquire`, but returns null instead of throwing a `LockTimeoutError`. */
@@ -289,8 +295,9 @@ export class FencepostClient {
     nodes: Nodes,
     name: Bytes | readonly Bytes[],
     options: AcquireOptions,
+    holdMsMin = 0,
   ): Promise<Lock> {
-    const result = await this.#acquire(nodes, name, options);
+    const result = await this.#acquire(nodes, name, options, holdMsMin);
     if (result instanceof Lock) return result;
     throw new LockTimeoutError(readNames(name).join(), Number(options.waitMs ?? 0), result);
   }
@@ -300,12 +307,14 @@ export class FencepostClient {
     nodes: Nodes,
     name: Bytes | readonly Bytes[],
     options: AcquireOptions,
+    holdMsMin = 0,
   ): Promise<Lock | LockInfo | null> {
     this.#checkDatabase?.();
     const startMs = performance.now();
     const given = readOptions(options, acquireReaders, 'acquire');
     const { waitMs = 0, signal, maxHoldMs = Number.POSITIVE_INFINITY } = given;
-    const { owner = `${this.#name}:${randomUUID()}`, shared, limit } = given;
+    const { shared, limit } = given;
+    const owner = given.owner ?? ownerWithMinimumHold(`${this.#name}:${randomUUID()}`, holdMsMin);
     const ttlMs = readPositive(given.ttlMs, 'ttlMs');
     const [first, ...others] = readNames(name);
     const mode = [...(shared ? ['SHARED'] : []), ...(limit === undefined ? [] : ['LIMIT', limit])];
@@ -317,7 +326,7 @@ export class FencepostClient {
     if (signal) setMaxListeners(0, signal);
     const isOwnerChosen = given.owner !== undefined;
     const names = [first, ...others] as const;
-    const lease = new Lease(nodes, { names, owner, isOwnerChosen, ttlMs, mode });
+    const lease = new Lease(nodes, { names, owner, isOwnerChosen, ttlMs, holdMsMin, mode });
     const answer = await lease.acquire(waitMs, signal);
     if (answer.kind === 'refusal') return answer.holder;
     const onEnd = (lock: Lock) => this.#locks.delete(lock);

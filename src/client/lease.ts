@@ -11,6 +11,8 @@ export interface LeaseOptions {
   /** Set if the caller chose the owner, and so might use it for a later lease too. */
   readonly isOwnerChosen: boolean;
   readonly ttlMs: number;
+  /** The lease lasts this long after its grant, even if it is released earlier; 0 if it needn't. */
+  readonly holdMsMin: number;
   /** `SHARED` or `LIMIT n`; empty for an exclusive lock. */
   readonly mode: readonly (string | number)[];
 }
@@ -83,6 +85,8 @@ export class Lease {
   readonly #nodes: Nodes;
   /** The lease was released, or the client gave up acquiring it. */
   #isOver = false;
+  /** The end of the minimum hold. It is 0 until the grant, so a failed attempt keeps no lock. */
+  #keptUntilMs = 0;
   /** With a generated owner, connections stay open instead, so that a late grant is released. */
   readonly #unanswered: Unanswered | undefined;
 
@@ -107,7 +111,7 @@ export class Lease {
    * @throws the reason of `signal`, or the errors of `Nodes.request` if no node ever replied
    */
   async acquire(waitMs: number, signal?: AbortSignal): Promise<Confirmation | Refusal> {
-    const { names, owner, ttlMs } = this.options;
+    const { names, owner, ttlMs, holdMsMin } = this.options;
     const endMs = performance.now() + (waitMs > 0 ? waitMs : this.#nodes.replyMsMax);
     let refusal: Refusal | undefined;
     let wait: Wait | undefined;
@@ -120,6 +124,7 @@ export class Lease {
         limitMsMin = 0;
         const answer = await this.#ask(limitMs, wait, signal);
         isSettled = answer.kind === 'grant' ? this.trustedMs(answer) > 0 : waitMs === 0;
+        if (isSettled && answer.kind === 'grant') this.#keptUntilMs = performance.now() + holdMsMin;
         if (isSettled) return answer;
         // If the reply to a grant came too late, ask again at once. Otherwise, wait in the queue.
         if (answer.kind === 'grant') continue;
@@ -159,8 +164,11 @@ export class Lease {
     const { names, owner, ttlMs } = this.options;
     const patienceMs = Math.min(ttlMs / 6, 1_000);
     const options = { limitMs, patienceMs, unanswered: this.#unanswered };
+    const leaseMs = Math.max(ttlMs, this.#keptMs());
     const answers = await Promise.all(
-      names.map((key) => this.#nodes.request(['KEXTEND', key, owner, ttlMs], { key, ...options })),
+      names.map((key) =>
+        this.#nodes.request(['KEXTEND', key, owner, leaseMs], { key, ...options }),
+      ),
     );
     if (answers.some(({ reply }) => typeof reply !== 'number')) return undefined;
     // With another token, the lease was lost, and the same owner has acquired the lock again.
@@ -168,9 +176,15 @@ export class Lease {
     return { kind: 'grant', token, sentAtMs: Math.min(...answers.map(({ sentAtMs }) => sentAtMs)) };
   }
 
-  /** Returns whether the lease was still held; undefined if unknown, because a reply was lost. */
+  /**
+   * Releases the lease, or lets it expire at the end of its minimum hold.
+   *
+   * @returns whether the lease was still held; undefined if unknown, because a reply was lost
+   */
   async release(): Promise<boolean | undefined> {
     this.#isOver = true;
+    const keptMs = this.#keptMs();
+    if (keptMs > 0) return await this.#expireAfter(keptMs);
     const { names, owner, isOwnerChosen } = this.options;
     const [key] = names;
     const isGroup = names.length > 1;
@@ -186,6 +200,19 @@ export class Lease {
       })
       .finally(() => unanswered?.abandon());
     if (answer.reply === names.length) return true;
+    return answer.isRepeated ? undefined : false;
+  }
+
+  /** Returns the rest of the minimum hold, which is negative after its end. */
+  #keptMs(): number {
+    return Math.ceil(this.#keptUntilMs - performance.now());
+  }
+
+  async #expireAfter(leaseMs: number): Promise<boolean | undefined> {
+    const { names, owner } = this.options;
+    const options = { key: names[0], limitMs: this.#nodes.replyMsMax };
+    const answer = await this.#nodes.request(['KEXTEND', names[0], owner, leaseMs], options);
+    if (typeof answer.reply === 'number') return true;
     return answer.isRepeated ? undefined : false;
   }
 
@@ -226,9 +253,10 @@ export class Lease {
   }
 
   #lockCommand(...more: readonly (string | number)[]): readonly (string | number)[] {
-    const { names, owner, ttlMs, mode } = this.options;
+    const { names, owner, ttlMs, holdMsMin, mode } = this.options;
     const start = names.length > 1 ? ['KMLOCK', names.length, ...names] : ['KLOCK', ...names];
-    return [...start, owner, ttlMs, ...mode, ...more];
+    // The first lease covers the minimum hold, which therefore survives a crash of this process.
+    return [...start, owner, Math.max(ttlMs, holdMsMin), ...mode, ...more];
   }
 }
 

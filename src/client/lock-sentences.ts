@@ -1,5 +1,6 @@
 import { formatDuration } from '../base/duration-text.ts';
 import { displayText } from '../base/lossless-text.ts';
+import { isMinimumHold } from '../base/minimum-hold.ts';
 import type { HolderFacts, LockFacts, RefusedClient } from './lock-details.ts';
 import type { HolderInfo, LockInfo } from './lock-info.ts';
 
@@ -14,9 +15,15 @@ export interface Doubts {
 
 export function connectionTextOf(holder: HolderInfo & HolderFacts, doubts: Doubts): string {
   const text = ownConnectionText(holder, doubts);
+  if (isKept(holder)) return `It keeps the lock on purpose, even after its job has ended. ${text}`;
   if (!holder.mayHaveOthers) return text;
   const others = 'Other clients may hold the lock now, as with a semaphore, and forcing frees all';
   return `This client created the key. ${text} ${others}.`;
+}
+
+/** Returns whether a holder keeps its lease on purpose, even after it has exited. */
+export function isKept({ owner, heldMs, ttlMs }: HolderInfo): boolean {
+  return heldMs !== null && ttlMs >= 0 && isMinimumHold(owner, heldMs + ttlMs);
 }
 
 function ownConnectionText(holder: HolderInfo & HolderFacts, doubts: Doubts): string {

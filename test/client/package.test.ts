@@ -114,6 +114,7 @@ test('the JavaScript example runs, and loads no code of the server', async () =>
     'base/errors.js',
     'base/limits.js',
     'base/lossless-text.js',
+    'base/minimum-hold.js',
     'base/recent-map.js',
     'dial/dial.js',
     'dial/host-name.js',

@@ -12,6 +12,7 @@ import type { Output } from '../output.ts';
 export interface LockOptions {
   readonly ttl: number;
   readonly wait: number;
+  readonly holdAtLeast?: number;
   readonly shared?: boolean;
   readonly limit?: number;
   readonly owner?: string;
@@ -66,17 +67,19 @@ export function callOf({ client }: Pick<Context, 'client'>): Call {
 export async function acquire(
   { client, signal, output }: Pick<Context, 'client' | 'signal'> & { output: Output | undefined },
   name: string,
-  { ttl: ttlMs, wait: waitMs, shared = false, limit, owner: chosen, quiet }: LockOptions,
+  options: LockOptions,
 ): Promise<Lock> {
+  const { ttl: ttlMs, wait: waitMs, shared = false, limit, owner: chosen, quiet } = options;
   try {
-    const lock = await client.acquire(name, {
+    const terms = {
       ttlMs,
       waitMs,
       shared,
       ...(limit !== undefined && { limit }),
       ...(chosen !== undefined && { owner: chosen }),
       ...(signal && { signal }),
-    });
+    };
+    const lock = await client.acquireForAtLeast(name, terms, options.holdAtLeast ?? 0);
     const { token, owner } = lock;
     const text = quiet ? undefined : `${displayText(owner)} ${token}`;
     output?.print({ name, isAcquired: true, token, owner }, text);

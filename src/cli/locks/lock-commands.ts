@@ -41,6 +41,7 @@ export function addLockCommands(
     const run = add('run', '<name> <command...>', 'Run a command while holding a lock.')
       .usage('[options] <name> -- <command...>')
       .addOption(ttlOption())
+      .addOption(holdOption())
       .option(
         '--allow-daemons',
         'release the lock when the command exits, even if it has left processes running',
@@ -168,6 +169,12 @@ function readArguments(command: string, args: readonly string[], isQuoted: boole
 function ttlOption(): Option {
   const summary = 'the lock expires after this time unless it is extended';
   return new Option('--ttl <duration>', summary).argParser(parseTtl).default(ttlMsDefault, '30s');
+}
+
+function holdOption(): Option {
+  const summary =
+    'keep the lock for this long after acquiring it, even if the command ends earlier';
+  return new Option('--hold-at-least <duration>', summary).argParser(parseDuration);
 }
 
 /** Adds the options for acquiring a lock. The short ones are those of flock, except for `-q`. */

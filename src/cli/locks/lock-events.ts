@@ -1,3 +1,5 @@
+import { formatDuration } from '../../base/duration-text.ts';
+import { findMinimumHoldMs } from '../../base/minimum-hold.ts';
 import type { HistoryEvent } from '../../client/lock-events.ts';
 import type { HolderInfo } from '../../client/lock-info.ts';
 import { nameCell } from '../output.ts';
@@ -9,7 +11,9 @@ export function eventCells(event: HistoryEvent): readonly (string | number | nul
   const actor =
     event.actorName || (event.actorAddress && addressOf(event.actorAddress, event.actorUser));
   const others = [count > 1 && `${count} times`, actor && `by ${actor}`].filter(Boolean).join(', ');
-  const details = event.event === 'forced' ? forced : others;
+  const holdMs = event.event === 'expired' ? findMinimumHoldMs(owner) : undefined;
+  const kept = holdMs && `on purpose if the job took less than ${formatDuration(holdMs)}`;
+  const details = event.event === 'forced' ? forced : kept || others;
   const time = new Date(timeMs).toISOString();
   return [time, event.event, token, nameCell(owner), clientOf(event), details];
 }

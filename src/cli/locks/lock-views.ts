@@ -3,6 +3,7 @@ import { displayText, encodeText } from '../../base/lossless-text.ts';
 import { forceCommand } from '../../base/pasted-commands.ts';
 import type { HolderDetails, LockDetails } from '../../client/lock-details.ts';
 import type { HolderInfo, LockInfo } from '../../client/lock-info.ts';
+import { isKept } from '../../client/lock-sentences.ts';
 import { escapeControls, formatTable, nameCell } from '../output.ts';
 import { clientOf } from './lock-events.ts';
 
@@ -93,9 +94,10 @@ export function detailRows(lock: SortedLock): (string | number | null)[][] {
 function holderRow(holder: HolderDetails): (string | number | null)[] {
   const { clientName, clientAddress, connection, sameNameCount, heldMs, ttlMs } = holder;
   const hasNamesake = connection !== 'open' && sameNameCount > 0;
+  const state = hasNamesake ? `${connection}, but name online` : connection;
   return [
     nameCell(clientName || clientAddress),
-    hasNamesake ? `${connection}, but name online` : connection,
+    isKept(holder) ? `${connection}, kept on purpose` : state,
     heldMs === null ? null : formatDuration(heldMs),
     extendedCell(holder),
     ttlMs < 0 ? 'never' : formatDuration(ttlMs),
@@ -132,7 +134,7 @@ function holderFields(
     ['alive?', holder.connectionText],
     ['', holder.extensionText],
     [
-      'if dead',
+      isKept(holder) ? 'to free' : 'if dead',
       spread?.force ?? forceCommand(target, isShared ? bytesOf(owner) : undefined) + serverSuffix,
     ],
   ];

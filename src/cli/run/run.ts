@@ -61,7 +61,7 @@ async function runJob(
 }
 
 /** Returns whether the lock was held until now. */
-async function release(lock: Lock, { ttl }: LockOptions): Promise<boolean> {
+async function release(lock: Lock, { ttl, holdAtLeast = 0 }: LockOptions): Promise<boolean> {
   const wasLost = lock.signal.aborted;
   try {
     if ((await lock.release()) || wasLost) return !wasLost;
@@ -69,7 +69,7 @@ async function release(lock: Lock, { ttl }: LockOptions): Promise<boolean> {
     return false;
   } catch (failure) {
     const reason = messageOf(failure);
-    const expiry = `it expires within ${formatDuration(ttl)}`;
+    const expiry = `it expires within ${formatDuration(Math.max(ttl, holdAtLeast))}`;
     if (!wasLost) writeError(`can't release lock ${quoted(lock.name)}, ${expiry}: ${reason}`);
     return !wasLost;
   }
