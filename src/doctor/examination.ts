@@ -13,7 +13,15 @@ import type { Copies } from './copies.ts';
 import { type Habits, isRegular } from './habits.ts';
 import type { KeyLapses, Lapse, Lapses } from './lapses.ts';
 import type { Note } from './note.ts';
-import { hasOwner, isCount, isDeadline, looksLikeData, looksRandom, ownersOf } from './owners.ts';
+import {
+  hasOwner,
+  isCount,
+  isDeadline,
+  isKept,
+  looksLikeData,
+  looksRandom,
+  ownersOf,
+} from './owners.ts';
 import type { RecentRequests } from './recent-requests.ts';
 import { Reporter } from './reporter.ts';
 import type { StuckLocks } from './stuck-locks.ts';
@@ -304,6 +312,8 @@ export class Examination {
     if (10 * leftMs >= lease.expiresAtMs - grantedAtMs(lease)) return;
     // A node renews the locks of KLOCK SESSION, and the doctor doesn't see those extensions.
     if (isForSession(lease)) return;
+    // During a minimum hold, extensions leave the expiry as it is, so the doctor misses them too.
+    if (isKept(lease)) return;
     // Redisson's watchdog renews a lease for hours, so only the last time to live counts.
     const lengthMs = recent.findTtlMs(lease);
     if (lengthMs === undefined || 10 * leftMs >= lengthMs) return;

@@ -1,7 +1,9 @@
 import type { ByteString } from '../base/byte-string.ts';
 import { limits } from '../base/limits.ts';
+import { isMinimumHold } from '../base/minimum-hold.ts';
 import { collectionOf } from '../keyspace/collections/packed.ts';
-import type { Lease } from '../keyspace/lease.ts';
+import { grantedAtMs } from '../keyspace/grant.ts';
+import { type Lease, NEVER } from '../keyspace/lease.ts';
 
 const uuid = /[0-9a-f]{8}(?:-[0-9a-f]{4}){3}-[0-9a-f]{12}/i;
 
@@ -67,6 +69,12 @@ export function ownersOf(lease: Lease): readonly ByteString[] {
   if (!uuid.test(value) && !longWord.test(value)) return [];
   const names = collectionOf(lease).slice();
   return names.map(({ name }) => name).filter(looksRandom);
+}
+
+/** Returns whether the owner has declared that it leaves this lease to expire. */
+export function isKept(lease: Lease): boolean {
+  if (lease.type !== 'string' || lease.expiresAtMs === NEVER) return false;
+  return isMinimumHold(lease.value, lease.expiresAtMs - grantedAtMs(lease));
 }
 
 /** Returns whether the owner is the value of the key, or a name in its collection. */

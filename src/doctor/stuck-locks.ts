@@ -15,7 +15,7 @@ import { type Group, mergeGroups } from './groups.ts';
 import { patternIdOf } from './habits.ts';
 import { HoldTimes } from './hold-times.ts';
 import type { StuckFacts } from './note.ts';
-import { isExclusive, looksLikeData } from './owners.ts';
+import { isExclusive, isKept, looksLikeData } from './owners.ts';
 import { stuckStory } from './wording.ts';
 
 /*
@@ -106,7 +106,7 @@ export class StuckLocks {
     let entry = this.#entries.get(idOf(stored));
     if (entry === undefined || !contains(stored, entry.lease)) {
       const lease = oldestHoldOf(stored);
-      if (!isLock(lease) || this.times.find(lease) === undefined) return;
+      if (!isLock(lease) || this.times.find(lease) === undefined || isKept(lease)) return;
       entry = this.#add(stored, nowMs);
     }
     if (entry !== undefined) entry.facts[count] += 1;

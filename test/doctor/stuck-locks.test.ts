@@ -1,5 +1,6 @@
 import { describe, expect, test } from 'vitest';
 import { limits } from '../../src/base/limits.ts';
+import { ownerWithMinimumHold } from '../../src/base/minimum-hold.ts';
 import { symfonyScripts } from '../comparison/scripts.ts';
 import { Client } from '../harness/small-client.ts';
 import { Clinic, type Patient, RANDOM_A, RANDOM_B, RELEASE } from './clinic.ts';
@@ -206,6 +207,23 @@ test.each([
   for (const client of [clinic.billing, clinic.mailer]) library.acquire(client, 'sync:42', '');
   if (isClosed) clinic.billing.client.close();
   expect(stuckIn(clinic.wait(90_000))).toHaveLength(count);
+});
+
+test.each([
+  [hourMs, 0],
+  [1_000, 1],
+])('a lease of an hour with a minimum hold of %i ms makes %i stuck locks', (holdMs, count) => {
+  const acquire: Library['acquire'] = (client, key, owner) =>
+    client.say(`KLOCK ${key} ${ownerWithMinimumHold(owner, holdMs)} ${hourMs}`);
+  expect(stuckIn(die(work(new Clinic()), { ...plain, acquire }).wait(70_000))).toHaveLength(count);
+});
+
+test('extending a lease near the end of its minimum hold is no close call', () => {
+  const clinic = new Clinic();
+  const owner = ownerWithMinimumHold(RANDOM_A, 60_000);
+  clinic.cron.say(`KLOCK k ${owner} 60000`);
+  clinic.wait(58_000).cron.say(`KEXTEND k ${owner} 3000`);
+  expect(clinic.summary()).toEqual([]);
 });
 
 test('some earlier crashes hide no stuck lock', () => {
