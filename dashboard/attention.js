@@ -9,6 +9,7 @@ import {
   LockTable,
   mayHaveReconnected,
 } from './lock-table.js';
+import { isKept } from './minimum-hold.js';
 import { Problem, reading } from './notices.js';
 import { Component } from './packages/preact.js';
 
@@ -70,7 +71,7 @@ export class Attention extends Component {
       if (lock !== null) locks.push({ ...lock, db });
     }
     return locks
-      .filter((lock) => isStuck(lock) || (lock.blockedMs ?? 0) >= blockedMsMin)
+      .filter((lock) => isStuck(lock) || isBlocking(lock))
       .sort((a, b) => urgencyOf(b) - urgencyOf(a));
   }
 
@@ -141,6 +142,11 @@ export class Attention extends Component {
       }
     `;
   }
+}
+
+/** @param {Row} lock */
+function isBlocking({ blockedMs, holders }) {
+  return (blockedMs ?? 0) >= blockedMsMin && !holders.every(isKept);
 }
 
 /**

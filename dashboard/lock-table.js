@@ -1,6 +1,7 @@
 import { lockUrl } from './databases.js';
 import { count, holderName, plural, shortText, wholeSeconds } from './format.js';
 import { html } from './html.js';
+import { isKept } from './minimum-hold.js';
 import { TimeLeft } from './time-left.js';
 
 /**
@@ -60,6 +61,7 @@ function row(lock, ageMs, showsDb) {
       <td class="connection">
         ${holder && html`<${Connection} holder=${holder} />`}
         ${holder && mayHaveReconnected(holder) && html`<small>same name is open</small>`}
+        ${holder && isKept(holder) && html`<small>kept on purpose</small>`}
       </td>
       <td class="age number" data-label="held">
         ${heldMs < 0 ? unknown : wholeSeconds(heldMs + ageMs)}
@@ -88,6 +90,7 @@ function refusalsOf({ refusals, refusalsKnownMs }) {
  * @param {{ holder: HolderDetails, text?: string }} props
  */
 export function Connection({ holder, text = holder.connection }) {
+  if (isKept(holder)) return html`<span class="state good">${text}</span>`;
   const level = mayHaveReconnected(holder) ? 'warning' : connectionLevels[holder.connection];
   return html`<span class=${`state ${level}`}>${text}</span>`;
 }
@@ -99,6 +102,7 @@ export function Connection({ holder, text = holder.connection }) {
  */
 export function troubleOf(lock) {
   if (isStuck(lock)) return 'stuck';
+  if (lock.holders.every(isKept)) return '';
   return lock.refusals || lock.holders.some(isClosed) ? 'troubled' : '';
 }
 
@@ -111,9 +115,13 @@ export function isStuck({ findings }) {
   return findings.some(({ kind }) => kind === 'stuck-lock');
 }
 
-/** @param {HolderDetails} holder */
-export function isClosed({ connection }) {
-  return connection === 'closed';
+/**
+ * Whether the holder's connection has closed although the holder should still release the lock.
+ *
+ * @param {HolderDetails} holder
+ */
+export function isClosed(holder) {
+  return holder.connection === 'closed' && !isKept(holder);
 }
 
 /**

@@ -9,6 +9,7 @@ import {
   wholeSeconds,
 } from './format.js';
 import { html } from './html.js';
+import { isMinimumHold } from './minimum-hold.js';
 import { displayText } from './names.js';
 
 /**
@@ -28,7 +29,7 @@ import { displayText } from './names.js';
  *   clientUser: string | null,
  *   startMs: number,
  *   endMs: number,
- *   end: 'held' | 'released' | 'expired' | 'forced' | 'replaced' | 'deleted',
+ *   end: 'held' | 'released' | 'expired' | 'kept' | 'forced' | 'replaced' | 'deleted',
  *   extended: HistoryEvent | undefined,
  *   last: HistoryEvent,
  * }} Grant
@@ -74,6 +75,7 @@ export function grantsOf(events, holders, ageMs) {
     grant.last = event;
     if (event.event === 'extended') grant.extended = event;
     else if (event.event !== 'granted') Object.assign(grant, { end: event.event, endMs: timeMs });
+    if (grant.end === 'expired' && isMinimumHold(owner, timeMs - grant.startMs)) grant.end = 'kept';
   }
   return [...grants.values()].reverse();
 }
@@ -168,6 +170,7 @@ function percent(part) {
 /** @param {Grant} grant */
 function endText({ end, startMs, endMs }) {
   if (end === 'held') return html`<b>held</b> for ${wholeSeconds(endMs - startMs)}`;
+  if (end === 'kept') return html`<b>kept</b> for ${duration(endMs - startMs)}`;
   if (end === 'deleted') return html`<b>deleted</b>`;
   return html`<b>${end}</b> after ${duration(endMs - startMs)}`;
 }
@@ -177,6 +180,7 @@ const meanings = {
   held: 'The owner still holds the lock.',
   released: 'The owner released the lock.',
   expired: 'The owner neither extended nor released the lock in time.',
+  kept: 'The owner kept the lock on purpose, until the end of its --hold-at-least.',
   forced: 'An operator released the lock.',
   replaced: 'A command such as SET gave the lock to another owner.',
   deleted: 'The whole database was deleted (FLUSHALL).',

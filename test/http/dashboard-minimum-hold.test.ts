@@ -1,0 +1,37 @@
+import { launch } from 'puppeteer-core';
+import { expect, onTestFinished, test } from 'vitest';
+import { runFencepost } from '../harness/run-command.ts';
+import { executablePath, lacksChromium } from './chromium.ts';
+import { HttpServer } from './http-client.ts';
+
+test.skipIf(lacksChromium())(
+  'the dashboard distinguishes a minimum hold from an abandoned lock',
+  { tags: 'nightly', timeout: 120_000 },
+  async () => {
+    const http = await HttpServer.start();
+    onTestFinished(async () => void (await http.stop()));
+    const browser = await launch({ executablePath, args: ['--no-sandbox'] });
+    onTestFinished(() => browser.close());
+    const page = await browser.newPage();
+    const env = { FENCEPOST_PORT: String(http.process.port) };
+    const fencepost = (line: string) => runFencepost(line.split(' '), { env });
+    const texts = (selector: string) =>
+      page.$$eval(selector, (all) => all.map((each) => each.textContent));
+
+    await fencepost('run ended --hold-at-least 3s -- true');
+    await page.goto(http.url);
+    const askForBoth = async () => {
+      await fencepost('run kept --hold-at-least 1h -- true');
+      await fencepost('lock abandoned --ttl 1h');
+      return await texts('.attention a.name');
+    };
+    await expect.poll(askForBoth, { timeout: 60_000 }).toEqual(['abandoned']);
+    expect(await askForBoth()).toEqual(['abandoned']);
+    expect(await texts('.troubled a.name')).not.toContain('kept');
+    await page.locator('::-p-text(kept on purpose)').wait();
+
+    const url: string = await page.$eval('.attention a.name', (link) => Object(link).href);
+    await page.goto(url.replace('abandoned', 'ended'));
+    await page.locator('.grant.kept').wait();
+  },
+);
