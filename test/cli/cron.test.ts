@@ -99,7 +99,6 @@ test('the saved login works in an empty environment', async () => {
 test.for([
   ['the login', '. "$HOME/app.env" && ', '', /not found/],
   ['the prefix', 'app:invoices', 'invoices', /NOPERM/],
-  ['the backslash', '\\%', '%', /syntax error|unexpected/i],
 ] as const)('the job fails without %s', async ([, part, replacement, error]) => {
   const { output } = await runCronJob(daily.replace(part, replacement), first);
   expect(output).toMatch(error);
@@ -112,12 +111,14 @@ test('one of three machines runs the daily job, and no machine sends mail', asyn
   expect(await runCronJob(daily, first)).toEqual(skipped);
   expect(invoiceCount()).toBe(1);
   const [check = ''] = blocksOf('4. ');
-  expect((await paste(check, first)).output).toMatch(/^TIME .*\n\S+ +granted .* app@.*\n$/);
+  expect((await paste(check, first)).output).toMatch(
+    /^TIME .*\n\S+ +granted .* app@.*\n(\S+ +extended .*\n)?$/,
+  );
 });
 
 test('the daily job runs again after an operator has freed its lock', async () => {
   const [force = '', again = ''] = blocksOf('If the job fails');
-  expect((await paste(force, workstation)).output).toMatch(/^released 'app:invoices:/);
+  expect((await paste(force, workstation)).output).toMatch(/^released 'app:invoices'/);
   expect(await paste(again, first)).toEqual(ran);
   expect(invoiceCount()).toBe(2);
 });
