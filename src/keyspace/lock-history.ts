@@ -2,6 +2,7 @@ import { type ByteString, bytesOf, writeByteString } from '../base/byte-string.t
 import { Histogram } from '../base/histogram.ts';
 import { limits } from '../base/limits.ts';
 import type { Meter } from '../base/meter.ts';
+import { isMinimumHold } from '../base/minimum-hold.ts';
 import type { CommittedState } from './committed-state.ts';
 import {
   type AppliedEffect,
@@ -82,7 +83,9 @@ export class LockCounts {
   readonly holdMs = new Histogram(lockMsBounds);
 
   add(kind: LockEvent['kind'], hold: RecordedHold, atMs: number): void {
-    this.events[kind] += 1;
+    // The owner of a minimum hold releases its lock by letting it expire.
+    const isKept = kind === 'expired' && isMinimumHold(hold.owner, atMs - grantedAtMs(hold));
+    this.events[isKept ? 'released' : kind] += 1;
     if (kind === 'granted' || kind === 'extended') return;
     const sinceMs = grantedAtMs(hold);
     if (sinceMs > 0) this.holdMs.add(atMs - sinceMs);
