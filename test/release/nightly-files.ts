@@ -51,6 +51,7 @@ export const nightlyFiles = [
   // and the tests of `recovery`.
   'test/system/incarnation.test.ts',
   'test/system/rollback.test.ts',
+  'test/system/divergence.test.ts',
   'test/system/clock-tokens.test.ts',
   'test/system/fork.test.ts',
   'test/system/move.test.ts',
