@@ -1,12 +1,15 @@
 import { rm } from 'node:fs/promises';
 import { expect, onTestFinished, type TestContext } from 'vitest';
+import { limits } from '../../src/base/limits.ts';
 import { protocolVersions } from '../../src/base/versions.ts';
 import type { PlainReply } from '../harness/connection.ts';
+import { elapse, monotonicMs } from '../harness/elapse.ts';
 import { eventually } from '../harness/eventually.ts';
 import { NodeGroup } from '../harness/node-group.ts';
 import { repositoryFolder } from '../harness/product.ts';
 import { checksRealTime } from '../harness/real-time.ts';
 import { buildRelease, lacksRelease, lastRelease, type Release } from '../harness/release-build.ts';
+import { restartWithChangedLock } from './changed-log.ts';
 import { ListLocks, listVoteRecords, uniqueOwners } from './list-locks.ts';
 import { MixedLoad } from './mixed-load.ts';
 
@@ -36,8 +39,8 @@ const stepsFrom = {
 } satisfies Partial<Record<Release, readonly Step[]>>;
 
 /**
- * Replaces the nodes of a release one by one under load, which must cause no client error. An older
- * cluster first goes through the last release.
+ * Replaces the nodes of a release one by one under load, which must cause no client error and no
+ * report of different data. An older cluster first goes through the last release.
  */
 export async function upgradeUnderLoad(
   release: keyof typeof stepsFrom,
@@ -65,6 +68,8 @@ export async function upgradeUnderLoad(
     }
     for (const each of ids) expect(await versionOf(group, each)).toBe(lastStep.protocolVersion);
   }
+  // Nodes 1 and 2 compare the entries of an old leader.
+  await awaitComparisons(group, load);
 
   // The last old node loses its data, so it has to read the snapshots of this build.
   for (const id of [1, 2, 1, 2]) await writeCheckpoints(group, id);
@@ -76,6 +81,8 @@ export async function upgradeUnderLoad(
 
   await restart(group, load, { id: 3, build: repositoryFolder() });
   await awaitVersion(group, protocolVersions.current);
+  // Node 3 has read the data that the release wrote.
+  await awaitComparisons(group, load);
   // The formats that the new protocol version allows must survive a restart, too.
   await load.progress();
   expect(await readLastingData(group, 1)).toEqual(stored);
@@ -90,10 +97,16 @@ export async function upgradeUnderLoad(
     expect(await versionOf(group, id)).toBe(protocolVersions.current);
     await votes.checkLeader();
   }
+  await awaitComparisons(group, load);
   expect(await sendToAll(group, unlock)).toEqual([1, 1, 1]);
   await load.stop();
   expect(load.problems).toEqual([]);
   await votes.releaseAll();
+  await expectSameData(group);
+
+  // The negative control: the upgraded nodes do compare their data.
+  await restartWithChangedLock(group, 3);
+  await expect.poll(() => statusOf(group, 1), { timeout: settleMsMax }).toMatch(differenceReport);
 }
 
 async function startUnderLoad(release: Release) {
@@ -188,6 +201,7 @@ async function restart(group: NodeGroup, load: MixedLoad, step: Restart): Promis
   const { port, folder } = group.place(id);
   await writeCheckpoints(group, id);
   await load.detach([port]);
+  await expectSameData(group);
   const stopped = await group.end(id, 'SIGTERM');
   expect(await stopped.ended(), stopped.output).toEqual({ code: 0, signal: null });
   if (losesData) await rm(folder, { recursive: true });
@@ -213,6 +227,33 @@ async function lead(group: NodeGroup, load: MixedLoad, id: number): Promise<void
   }
   await load.progress();
   expect(new Set(await group.leaders())).toEqual(new Set([id]));
+}
+
+/** Matches a diverged node, and also a difference that no majority decides. */
+const differenceReport = /has different data|disagree about the data/;
+
+/**
+ * Runs the load until the replicas have compared two more samples. Nodes don't report a comparison
+ * that finds no difference, so there is no event to wait for.
+ */
+async function awaitComparisons(group: NodeGroup, load: MixedLoad): Promise<void> {
+  for (const endMs = monotonicMs() + 2.2 * limits.comparisonMs; monotonicMs() < endMs; ) {
+    await Promise.all([load.progress(), elapse(1_000)]);
+    await expectSameData(group);
+  }
+}
+
+async function expectSameData(group: NodeGroup): Promise<void> {
+  for (const id of ids) {
+    expect(await statusOf(group, id)).not.toMatch(differenceReport);
+    expect(group.server(id).output).not.toMatch(differenceReport);
+  }
+}
+
+async function statusOf(group: NodeGroup, id: number): Promise<string> {
+  const reply = await group.ask(id, 'FENCEPOST', 'STATUS');
+  expect(reply).not.toBeInstanceOf(Error);
+  return String(reply);
 }
 
 /** A backup starts with a checkpoint of every partition. */
