@@ -1,23 +1,17 @@
 import { readdir, readFile, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { expect } from 'vitest';
-import { crc32c } from '../../src/base/crc32c.ts';
-import {
-  findSequence,
-  readHeader,
-  readRecord,
-  segmentHeaderBytes,
-  segmentSalt,
-} from '../../src/store/log-format.ts';
+import { findSequence } from '../../src/store/log-format.ts';
 import { folders } from '../../src/store/recover.ts';
 import { Store } from '../../src/store/store.ts';
 import { eventually } from '../harness/eventually.ts';
 import type { NodeGroup } from '../harness/node-group.ts';
 import { runFencepost } from '../harness/run-command.ts';
 
-export const changedLock = { key: 'lock:invoice', owner: 'first holder' } as const;
+export const changedLock = { key: 'lock:invoices', owner: 'first holder' } as const;
 
-const wrongKey = 'lock:invoicf';
+/** Has the same length and CRC-32C as the right key, so every checksum of the log stays valid. */
+const wrongKey = 'lock:imuhhofy';
 
 /**
  * Acquires `changedLock`, and restarts a node with another key in its place, as if the node had
@@ -36,7 +30,7 @@ export async function restartWithChangedLock(group: NodeGroup, id: number): Prom
   );
   await group.end(id, 'SIGKILL');
   expect(await readStoredKeys(folder)).toEqual([key]);
-  await writeFile(file, changeKey(await readFile(file)));
+  await writeFile(file, (await readFile(file, 'latin1')).replaceAll(key, wrongKey), 'latin1');
   expect(await readStoredKeys(folder)).toEqual([wrongKey]);
   const server = await group.start(id);
   // A node that notices damage copies the data of the others, as a new incarnation.
@@ -59,22 +53,4 @@ async function findSegment(folder: string): Promise<string | undefined> {
     if ((await readFile(file)).includes(changedLock.key)) return file;
   }
   return undefined;
-}
-
-/** Changes the key in the log's last segment, and recomputes the chain of checksums. */
-function changeKey(segment: Buffer): Buffer {
-  const header = readHeader(segment);
-  if (header.kind === 'broken') throw new Error(`the segment has ${header.found}`);
-  const salt = segmentSalt(header.clusterId, header.sequence);
-  const text = segment.toString('latin1').replaceAll(changedLock.key, wrongKey);
-  const changed = Buffer.from(text, 'latin1');
-  for (let offset = segmentHeaderBytes, { crc } = header; ; ) {
-    const record = readRecord(segment, { segment: header.sequence, offset }, salt);
-    if (record.kind === 'broken') return changed;
-    // `store/log-format.ts` describes these fields.
-    changed.writeUInt32LE(crc, offset + 12);
-    crc = crc32c(changed, offset + 8, offset + record.length, salt);
-    changed.writeUInt32LE(crc, offset + 4);
-    offset += record.length;
-  }
 }
