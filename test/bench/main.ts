@@ -11,6 +11,7 @@ import { findEtcdVersion } from './cluster-target.ts';
 import { measureCollections } from './collections.ts';
 import type { Row } from './contender.ts';
 import { measureCpuCost } from './cpu-cost.ts';
+import { measureDistance } from './distance.ts';
 import { measureDoctorMemory } from './doctor-memory.ts';
 import { measureLateHolders } from './late-holders.ts';
 import { LoadClient } from './load-client.ts';
@@ -38,6 +39,10 @@ const progress = (line: string): void => {
 async function run(options: BenchOptions): Promise<boolean> {
   if (options.reportFiles !== undefined) {
     await writePages(options.reportFiles);
+    return true;
+  }
+  if (options.parts === 'distance') {
+    print(`\n${table(await measureDistance(options))}\n`);
     return true;
   }
   if (options.parts === 'doctor') return await runDoctorPart(options);

@@ -28,6 +28,7 @@ export interface BenchOptions {
     | 'waiting'
     | 'failover'
     | 'collections'
+    | 'distance'
     | 'doctor'
     | 'docs'
     | 'targets';
@@ -67,6 +68,8 @@ export const usage = `npm run bench -- [options]
   --cluster            measure only clusters of three: throughput, failover and idle cost
   --waiting            measure only clients that wait for a lock
   --collections        measure only the cost of changing collections of several sizes
+  --distance           measure only locks in a cluster with one distant node, with and without
+                       --preferred-leaders (Linux only)
   --doctor             measure only workers that release late, with and without the guard,
                        and the memory for --leases expired keys; with --compare, for both builds
   --holds N            holds of each of these workers, 0 skips them (40)
@@ -101,6 +104,7 @@ const flags = {
   waiting: { type: 'boolean', default: false },
   failover: { type: 'boolean', default: false },
   collections: { type: 'boolean', default: false },
+  distance: { type: 'boolean', default: false },
   doctor: { type: 'boolean', default: false },
   holds: { type: 'string' },
   forwarded: { type: 'boolean', default: false },
@@ -159,6 +163,7 @@ function partsOf(
   if (values.targets) return 'targets';
   if (values.failover) return 'failover';
   if (values.collections) return 'collections';
+  if (values.distance) return 'distance';
   if (values.doctor) return 'doctor';
   if (values.waiting) return 'waiting';
   if (values.single || values.recovery) return 'single';

@@ -34,6 +34,7 @@ export class LinkProxy {
   readonly #pipes = new Set<Pipe>();
   readonly #passages = new Map<number, OpenDirections>();
   #slowness: LinkDelay = { delayMs: 0, jitterMs: 0 };
+  readonly #slownessByNode = new Map<number, LinkDelay>();
 
   private constructor(options: LinkProxyOptions) {
     this.#options = options;
@@ -65,6 +66,11 @@ export class LinkProxy {
     this.#slowness = slowness ?? { delayMs: 0, jitterMs: 0 };
   }
 
+  /** Overrides `setSlowness` for the connections from one node. */
+  setSlownessOf(nodeId: number, slowness: LinkDelay): void {
+    this.#slownessByNode.set(nodeId, slowness);
+  }
+
   async close(): Promise<void> {
     for (const pipe of this.#pipes) pipe.destroy();
     await new Promise<void>((resolve) => {
@@ -86,7 +92,7 @@ export class LinkProxy {
     const behind = connect({ ...target, noDelay: true });
     accepted.setNoDelay(true);
     const delayMs = (): number => {
-      const { delayMs: least, jitterMs } = this.#slowness;
+      const { delayMs: least, jitterMs } = this.#slownessByNode.get(nodeId) ?? this.#slowness;
       return least + (jitterMs === 0 ? 0 : this.#options.prng.between(0, jitterMs));
     };
     const inward = new Pipe({

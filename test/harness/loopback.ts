@@ -96,6 +96,14 @@ export class LoopbackNetwork implements ClusterNetwork {
     for (const proxy of this.#proxies.values()) proxy.setSlowness(slowness);
   }
 
+  /** Delays only the links of one node, in each direction. */
+  slowNode(nodeId: number, slowness: LinkDelay): void {
+    for (const [other, proxy] of this.#proxies) {
+      proxy.setSlownessOf(nodeId, slowness);
+      this.#proxies.get(nodeId)?.setSlownessOf(other, slowness);
+    }
+  }
+
   noteProcess(nodeId: number, pid: number): void {
     for (const [known, of] of this.#nodeOfPid) if (of === nodeId) this.#nodeOfPid.delete(known);
     this.#nodeOfPid.set(pid, nodeId);
