@@ -74,8 +74,10 @@ export class StateComparison {
    */
   trusts(nodeId: number, { id, samples }: Partition): boolean {
     const theirs = this.#health.findSamples(nodeId)?.[id];
-    if (theirs === undefined || samples.finished.length === 0) return true;
-    const isCompared = samples.finished.some((own) => findAt(theirs, own) !== undefined);
+    if (theirs === undefined) return true;
+    if (samples.isHashing) return false;
+    // The last sample is from this leader's term, so it covers all that the peer stored as leader.
+    const isCompared = samples.finished.slice(-1).every((own) => findAt(theirs, own));
     return isCompared && !this.#differ(this.#options.nodeId, nodeId);
   }
 

@@ -610,7 +610,8 @@ export class Partition {
       this.#held.release(this.#appliedIndex);
       this.#stopLeading();
     }
-    if (entry.term > this.#appliedTerm) {
+    const isNewTerm = entry.term > this.#appliedTerm;
+    if (isNewTerm) {
       this.#held.decide(this.#appliedIndex);
       // A lease that is overdue has been waiting for requests, which the failover delays further.
       const dueMs = this.#keyspace.committed.nextExpiryMs || Number.POSITIVE_INFINITY;
@@ -632,7 +633,7 @@ export class Partition {
       else this.#applyForeign(entry, tell);
       this.#scriptsIndex = entry.index;
     }
-    if (!this.isOnlyReplica && beginsPeriod(this.#appliedTimeMs, entry.timeMs)) {
+    if (!this.isOnlyReplica && (isNewTerm || beginsPeriod(this.#appliedTimeMs, entry.timeMs))) {
       this.samples.take(entry, this.#keyspace.committed, this.raft.lastTimeMs);
     }
     this.#appliedIndex = entry.index;

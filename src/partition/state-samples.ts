@@ -10,16 +10,16 @@ export interface StateSample {
   readonly fingerprint: string;
 }
 
-/**
- * Returns whether the state is sampled after an entry. That depends only on the log, so all
- * replicas choose the same entries without a message.
- */
+/** Returns whether an entry is the first one of an interval between comparisons. */
 export function beginsPeriod(previousTimeMs: number, timeMs: number): boolean {
   const { comparisonMs } = limits;
   return Math.floor(timeMs / comparisonMs) > Math.floor(previousTimeMs / comparisonMs);
 }
 
-/** The latest samples of a replica, for `cluster/state-comparison.ts`. */
+/**
+ * The latest samples of a replica, for `cluster/state-comparison.ts`. The first entry of each
+ * period and of each term is sampled, so all replicas choose the same entries without a message.
+ */
 export class StateSamples {
   #finished: readonly StateSample[] = [];
   #pending: (Omit<StateSample, 'fingerprint'> & { readonly digest: PendingDigest })[] = [];
@@ -29,9 +29,13 @@ export class StateSamples {
     return this.#finished;
   }
 
+  get isHashing(): boolean {
+    return this.#pending.length > 0;
+  }
+
   /** @param lastTimeMs the time at the log's end. No peer has kept a sample from long before it */
   take({ index, term, timeMs }: Entry, state: CommittedState, lastTimeMs: number): void {
-    if (lastTimeMs - timeMs > limits.sampleCountMax * limits.comparisonMs) return;
+    if (lastTimeMs - timeMs >= limits.sampleCountMax * limits.comparisonMs) return;
     const sample = { index, term, digest: state.takeDigest() };
     this.#pending = [...this.#pending, sample].slice(-limits.sampleCountMax);
   }

@@ -97,6 +97,15 @@ test('leadership does not return to a node that has restarted with wrong data', 
   });
 });
 
+test('a wrong node is named right after an election, before the next period', async () => {
+  const cluster = await startHolding({ ...three, knobs: { comparisonMs: 3_600_000 } });
+  const wrong = cluster.node((cluster.leader.nodeId % 3) + 1);
+  plant(cluster, wrong, 'key');
+  await cluster.ask(wrong, ['FENCEPOST', 'TRANSFER', 'all', `${wrong.nodeId}`]);
+  await cluster.wait(1_000);
+  expect(stateAt(cluster.leader)).toContain(`node ${wrong.nodeId} has different data`);
+});
+
 test("a node that can't apply an entry before it is outvoted stops with advice", async () => {
   const cluster = await startHolding(three);
   plant(cluster, cluster.node((cluster.leader.nodeId % 3) + 1), 'lost lease');

@@ -146,6 +146,7 @@ export interface Knobs {
   readonly lockHistoryBytesMax: number;
   readonly packedElementCountMax?: number;
   readonly votesMsMin?: number;
+  readonly comparisonMs?: number;
 }
 
 export interface ProfileOptions {
@@ -181,9 +182,12 @@ export function isLateLockSeed(seed: number): boolean {
   return seed >= firstHighSeed && seed % 3 === 1;
 }
 
-/** Returns how often the replicas compare their state. Short intervals meet more of the faults. */
+/**
+ * Returns how often the replicas compare their state; 0 for never. Short intervals meet more of the
+ * faults.
+ */
 export function comparisonMsOf(seed: number): number {
-  if (seed < firstHighSeed) return Number.POSITIVE_INFINITY;
+  if (seed < firstHighSeed) return 0;
   return seed % 2 === 0 ? 10_000 : 1_000;
 }
 

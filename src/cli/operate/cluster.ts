@@ -83,7 +83,9 @@ export async function changeCluster(
   const [action, id = ''] = args;
   if (action === 'replace') {
     options.output.write(`node ${id} is copying the data of the other nodes\n`);
-    return await showCluster(options, { wait: copyMsMax });
+    // The states on the way would advise a replacement again, or the recovery of a lost majority.
+    await waitUntilOk(copyMsMax, { ...options, writeError: () => {} });
+    return await showCluster(options, {});
   }
   const isLearner = action === 'add' && !(await isMeantToVote(id, options));
   const hint = isLearner ? '; a new node votes once it is promoted' : '';
