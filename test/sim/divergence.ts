@@ -84,7 +84,7 @@ export async function runDivergence(seed: number): Promise<void> {
   const kind = differenceKinds[seed % differenceKinds.length] ?? 'key';
   const options = { seed, nodeCount: 3, partitionCount: prng.pick([1, 3]) };
   const cluster = await startHolding(options, kind.includes('expiry') || prng.oneIn(2));
-  const wrong = prng.oneIn(2) ? cluster.leader : prng.pick(cluster.nodes);
+  const wrong = cluster.node(1 + (seed % 3));
   plant(cluster, wrong, kind);
   await cluster.wait(reportMs);
   checkNamed(cluster, wrong, `a different ${kind} is reported`);
