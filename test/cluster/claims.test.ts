@@ -15,6 +15,7 @@ import { CommittedState } from '../../src/keyspace/committed-state.ts';
 import { Keyspace } from '../../src/keyspace/keyspace.ts';
 import { emptyStatus } from '../../src/node/status.ts';
 import type { Partition } from '../../src/partition/partition.ts';
+import { StateSamples } from '../../src/partition/state-samples.ts';
 import { NO_REPLICA, replicaOf } from '../../src/raft/types.ts';
 import type { PeerHello } from '../../src/transport/handshake.ts';
 
@@ -71,7 +72,13 @@ class SeenNode {
     };
     const { keyspace } = this;
     // Introductions and claims use only these properties of a group.
-    const meta = { id: 0, ready: leads, keyspace, raft } as unknown as Partition;
+    const meta = {
+      id: 0,
+      ready: leads,
+      keyspace,
+      raft,
+      samples: new StateSamples(),
+    } as unknown as Partition;
     this.cluster = new Cluster({
       clusterId,
       nodeId,

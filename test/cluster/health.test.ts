@@ -7,6 +7,7 @@ import { Health } from '../../src/cluster/health.ts';
 import { findRelief, groupOf } from '../../src/cluster/leadership.ts';
 import { DiskWatch } from '../../src/node/disk-watch.ts';
 import type { Partition } from '../../src/partition/partition.ts';
+import { StateSamples } from '../../src/partition/state-samples.ts';
 import { nodeOf, replicaOf } from '../../src/raft/types.ts';
 import type { PeerHello } from '../../src/transport/handshake.ts';
 
@@ -54,6 +55,7 @@ class Member {
       ready: nodeId === 1,
       raft,
       peerInterests: new Map(),
+      samples: new StateSamples(),
     } as unknown as Partition;
     this.health = new Health({
       nodeId,

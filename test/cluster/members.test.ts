@@ -16,6 +16,7 @@ import { Keyspace } from '../../src/keyspace/keyspace.ts';
 import { NEVER } from '../../src/keyspace/lease.ts';
 import { emptyStatus } from '../../src/node/status.ts';
 import type { Partition } from '../../src/partition/partition.ts';
+import { StateSamples } from '../../src/partition/state-samples.ts';
 import { NO_REPLICA, nodeOf, type ReplicaId, replicaOf } from '../../src/raft/types.ts';
 import { OK, type Reply } from '../../src/resp/reply.ts';
 import type { PeerHello } from '../../src/transport/handshake.ts';
@@ -49,6 +50,7 @@ function clusterOf(
   more: Partial<ClusterDependencies> = {},
 ): Cluster {
   for (const partition of partitions) Object.assign(partition, { peerInterests: new Map() });
+  for (const partition of partitions) Object.assign(partition, { samples: new StateSamples() });
   return new Cluster({
     clusterId: 'c0'.repeat(16),
     nodeId: 1,

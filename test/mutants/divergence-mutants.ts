@@ -59,11 +59,14 @@ export const divergenceMutants: readonly Mutant[] = [
     'partition.hasDiverged &&',
     'false &&',
   ]),
-  mutant('diverged-campaigns', 'a diverged node competes in elections', [
-    partition,
-    'this.raft.becomeReluctant()',
-    '',
-  ]),
+  {
+    ...mutant('diverged-campaigns', 'a diverged node competes in elections', [
+      partition,
+      'this.raft.becomeReluctant()',
+      '',
+    ]),
+    seed: 27,
+  },
   mutant('diverged-blocks', 'a diverged node never passes on its longer log', [
     partition,
     'this.raft.becomeReluctant()',
