@@ -480,4 +480,4 @@ function readLeaseBody(reader: ByteReader, db: number, key: string, type: ValueT
 }
 
 /** Redis stores times as signed 64-bit integers. */
-const timeMsMax = 2 ** 63;
+export const timeMsMax = 2 ** 63;

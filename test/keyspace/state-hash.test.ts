@@ -3,7 +3,9 @@ import { Prng } from '../../src/base/prng.ts';
 import { fingerprintVersion } from '../../src/base/versions.ts';
 import { CommittedState } from '../../src/keyspace/committed-state.ts';
 import { PendingDigest, StateHash } from '../../src/keyspace/digest.ts';
+import { decodeEffects, encodeEffects } from '../../src/keyspace/effect.ts';
 import { packedGrantOf } from '../../src/keyspace/grant.ts';
+import { Keyspace } from '../../src/keyspace/keyspace.ts';
 import { leaseOf, tokenOf } from '../../src/keyspace/lease.ts';
 
 const lease = leaseOf({
@@ -96,4 +98,14 @@ test('a fingerprint depends neither on packing, nor on changes after it was take
     if (step % 7 === 0) taken.at(-1)?.[0].advance(1);
   }
   for (const [pending, expected] of taken) expect(pending.finish().fingerprint).toBe(expected);
+});
+
+test('a follower can apply a record of votes that outlasts the longest possible lease', () => {
+  const open = () => new Keyspace(new CommittedState(1), { leaseGuardPercent: 'auto' });
+  const [leader, follower] = [open(), open()];
+  leader.putInternal(1, 'votes:k', '', 1.001 * 2 ** 63);
+  follower.apply(decodeEffects(encodeEffects(leader.effects)), 1);
+  leader.seal(1);
+  leader.commit(1, 1);
+  expect(follower.committed.stateDigest).toBe(leader.committed.stateDigest);
 });
