@@ -29,6 +29,8 @@ const TOO_MANY_NODES = error(`ERR a cluster has at most ${limits.peerCountMax} n
 
 const TOO_MANY_CHANGES = error('ERR too many cluster changes in progress');
 
+const OTHERS_DISAGREE = error('ERR the other nodes disagree too, so no data is known to be right');
+
 const REPLACED = error('ERR a later change of the same node has replaced this one');
 
 /**
@@ -228,11 +230,12 @@ export class Administration {
 
   /** A node without data can rejoin only through a majority that works without it. */
   #refusalToReplace(nodeId: number): Reply | undefined {
-    const { health } = this.#cluster;
+    const { health, comparison } = this.#cluster;
     const state = health.stateOf(nodeId);
     if (state !== 'diverged') {
       return error(`ERR node ${nodeId} is ${state}; only a diverged node's data can be replaced`);
     }
+    if (comparison.disputedIds.length > 0) return OTHERS_DISAGREE;
     const isSpare = this.#partitions.every((partition) => {
       const { voters, outgoing } = partition.raft.configuration;
       const others = voters.filter(

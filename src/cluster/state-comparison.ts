@@ -43,6 +43,11 @@ export class StateComparison {
     return this.#disputedIds;
   }
 
+  /** Whether this node's state may be wrong, so that a copy of it could outvote the right one. */
+  get isSuspect(): boolean {
+    return this.#stage !== 'sound' || this.#disputedIds.includes(this.#options.nodeId);
+  }
+
   get isReplaced(): boolean {
     return this.#stage === 'replaced';
   }

@@ -140,6 +140,8 @@ interface SnapshotSenderOptions {
    */
   readonly send: (nodeId: number, body: Buffer) => boolean;
   readonly isLinked: (nodeId: number) => boolean;
+  /** See `StateComparison.isSuspect`. */
+  readonly isSuspect?: () => boolean;
   /** Called when a partition's state has changed outside a turn. */
   readonly onProgress: () => void;
   readonly log: Log;
@@ -307,8 +309,7 @@ export class SnapshotSender {
 
   /** Sends a part once the number in flight and the connection's buffer allow it. */
   async #send(transfer: OutgoingTransfer, part: SnapshotPart): Promise<void> {
-    // The snapshot could give the wrong state a majority.
-    if (transfer.partition.hasDiverged) throw stopped('this node has diverged');
+    if (this.#options.isSuspect?.()) throw stopped("this node's data differs from another's");
     while (transfer.unansweredCount >= limits.snapshotPartsInFlightMax && !transfer.failed) {
       await changed(transfer);
     }

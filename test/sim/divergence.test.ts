@@ -78,6 +78,24 @@ test('a diverged node sends no snapshot, even if the cluster has to wait for tha
   expect([cluster.world.installCount, reply?.kind]).toEqual([1, 'null']);
 });
 
+test('no node copies the data of a leader while another node disputes it', async () => {
+  const preferredLeaders = ['1', '1', '1'];
+  const cluster = await startHolding({ ...three, knobs: smallLog, preferredLeaders });
+  plant(cluster, cluster.node(3), 'owner');
+  await cluster.wait(reportMs);
+  plant(cluster, cluster.leader, 'lost lease');
+  for (let at = 0; at < 100; at += 1) await cluster.ask(cluster.leader, ['SET', `key${at}`, 'x']);
+  await cluster.wait(reportMs);
+  expect(stateAt(cluster.leader)).not.toContain('cluster replace');
+  const reply = await cluster.ask(cluster.leader, ['FENCEPOST', 'REPLACE', '3']);
+  expect(reply).toMatchObject({ text: expect.stringContaining('disagree too') });
+  cluster.crash(cluster.node(3));
+  cluster.node(3).erase();
+  cluster.node(3).start();
+  await cluster.wait(reportMs);
+  expect(stateAt(cluster.leader)).toContain('nodes 1 and 2 disagree');
+});
+
 test('leadership does not return to a node that has restarted with wrong data', async () => {
   const preferredLeaders = ['1', '1', '1'];
   const cluster = await startHolding({ ...three, knobs: smallLog, preferredLeaders });

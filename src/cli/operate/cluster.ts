@@ -82,7 +82,7 @@ export async function changeCluster(
   if (!answer.ok) return answer.exitCode;
   const [action, id = ''] = args;
   if (action === 'replace') {
-    options.output.write(`node ${id} is copying the data of the other nodes\n`);
+    options.output.write(`node ${id} is copying the data of the other nodes; waiting for "ok"\n`);
     // The states on the way would advise a replacement again, or the recovery of a lost majority.
     await waitUntilOk(copyMsMax, { ...options, writeError: () => {} });
     return await showCluster(options, {});

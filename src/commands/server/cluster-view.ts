@@ -2,7 +2,7 @@ import type { ByteString } from '../../base/byte-string.ts';
 import { decodeText, quoteText } from '../../base/lossless-text.ts';
 import { protocolVersions } from '../../base/versions.ts';
 import { SLOT_COUNT } from '../../keyspace/slot.ts';
-import { describeNode, type NodeState } from './node-state.ts';
+import { describeNode, type NodeState, nodeStates } from './node-state.ts';
 
 /** The role of a node in the Raft groups. `mixed` means that it is a voter in only some of them. */
 export type ClusterNodeRole = 'voter' | 'learner' | 'mixed';
@@ -220,9 +220,11 @@ export function problemsOf(nodes: readonly ClusterNode[]): readonly string[] {
 /** Includes learners, because an operator may promote them. */
 function dataProblemsOf(nodes: readonly ClusterNode[]): readonly string[] {
   const diverged = nodes.filter(({ state }) => state === 'diverged');
-  const problems = diverged.map(({ nodeId, state }) => describeNode(nodeId, state));
   const disputedIds = nodes.filter(({ isDisputed }) => isDisputed).map(({ nodeId }) => nodeId);
-  if (disputedIds.length === 0) return problems;
+  if (disputedIds.length === 0)
+    return diverged.map(({ nodeId, state }) => describeNode(nodeId, state));
+  // A replacement could now copy wrong data.
+  const problems = diverged.map(({ nodeId }) => `node ${nodeId} ${nodeStates.diverged}`);
   const advice = 'see docs/operate/recover.md#a-node-has-different-data';
   return [...problems, `${nameNodes(disputedIds)} disagree about the data (${advice})`];
 }
