@@ -68,14 +68,18 @@ test.each([
 
 test('a checkpoint asks for further turns until its digest is complete', async () => {
   const { digestedLeasesPerTurn } = limits;
-  Object.assign(limits, { digestedLeasesPerTurn: Math.ceil(limits.leaseObjectCountMin / 3) });
+  Object.assign(limits, { digestedLeasesPerTurn: 1 });
   onTestFinished(() => void Object.assign(limits, { digestedLeasesPerTurn }));
   const partition = changedPartition();
   const checkpointer = new Checkpointer(
     storeThat(() => Promise.resolve()),
     [partition],
   );
-  expect([1, 2, 3].map(() => checkpointer.maybeBegin())).toEqual([true, true, false]);
+  let turnCount = 1;
+  while (checkpointer.maybeBegin()) turnCount += 1;
+  // A turn hashes at least one chunk of rows.
+  expect(turnCount).toBe(Math.ceil(limits.checkpointRowCount / 256));
+  expect(turnCount).toBeGreaterThan(1);
   await checkpointer.idle();
   expect(checkpointer.count).toBe(1);
 });
