@@ -58,7 +58,8 @@ export class TimeLimit implements Meter {
   readonly #nowMs: () => number;
   readonly #cpuMs: (() => number) | undefined;
   readonly #limitMs: () => number;
-  readonly #postponed: Postponed[] = [];
+  /** `commands/attempt.ts` drops the actions of a run that it discards. */
+  readonly postponed: Postponed[] = [];
   #stepsLeft = 0;
   /** The steps that the unit may still take regardless of the limit, as of the last clock read. */
   #stepsAllowed = 0;
@@ -81,7 +82,7 @@ export class TimeLimit implements Meter {
     this.#callCount = 0;
     this.#startMs = undefined;
     this.#trialMicros = trialMicros;
-    truncate(this.#postponed);
+    truncate(this.postponed);
   }
 
   get isTrial(): boolean {
@@ -95,16 +96,16 @@ export class TimeLimit implements Meter {
 
   /** Like `whenCounted`, for callers that run too often to create a closure. */
   runWhenCounted(action: Postponed): void {
-    if (this.isTrial || this.#isAttempt) this.#postponed.push(action);
+    if (this.isTrial || this.#isAttempt) this.postponed.push(action);
     else action.run();
   }
 
   /** Ends a trial that won't run again, and runs the actions that it has postponed. */
   count(): void {
     this.#trialMicros = Number.POSITIVE_INFINITY;
-    if (this.#postponed.length === 0) return;
-    const actions = this.#postponed.slice();
-    truncate(this.#postponed);
+    if (this.postponed.length === 0) return;
+    const actions = this.postponed.slice();
+    truncate(this.postponed);
     for (const action of actions) action.run();
   }
 
@@ -113,15 +114,9 @@ export class TimeLimit implements Meter {
     return this.#isAttempt;
   }
 
-  /** Postpones actions also outside a trial. Returns the number of earlier ones. */
-  beginAttempt(): number {
+  /** Postpones actions also outside a trial. */
+  beginAttempt(): void {
     this.#isAttempt = true;
-    return this.#postponed.length;
-  }
-
-  /** Forgets all postponed actions except for the first `count`. */
-  discardPostponed(count: number): void {
-    truncate(this.#postponed, count);
   }
 
   endAttempt(): void {

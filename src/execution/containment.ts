@@ -1,8 +1,7 @@
 import { FatalAssertionError } from '../base/errors.ts';
 import { TimeLimitExceeded, TrialOver } from '../base/meter.ts';
+import type { Attempt } from '../commands/attempt.ts';
 import { type Bug, NOTHING_WRITTEN } from '../commands/context.ts';
-import type { Savepoint } from '../keyspace/effect-recorder.ts';
-import type { Keyspace } from '../keyspace/keyspace.ts';
 import { type ErrorReply, ownError } from '../resp/reply.ts';
 import type { PartitionContext } from './partition-map.ts';
 import type { Request } from './request.ts';
@@ -40,25 +39,19 @@ export class Containment {
   /**
    * Undoes a request whose command has thrown, and returns its error.
    *
-   * @param metaSavepoint for a transaction. A single script stays in the cache, as in Redis.
+   * @param attempts none if the command has only checked its wait. A transaction also has one in
+   *   partition 0, but a single script stays in the cache, as in Redis.
    */
   failRequest(
     context: PartitionContext,
     request: Request,
     thrown: unknown,
-    savepoint: Savepoint,
-    metaSavepoint?: Savepoint,
+    ...attempts: readonly Attempt[]
   ): ErrorReply {
     this.#report(context, { source: 'command', command: request.command?.name ?? 'exec', thrown });
-    // Scripts and transactions also write to partition 0.
-    undo(context.keyspace, savepoint);
-    undo(this.#meta.keyspace, metaSavepoint);
+    for (const attempt of attempts) attempt.discard();
+    this.#repair(context);
     return this.#reply;
-  }
-
-  /** Returns the error of a request whose command has thrown while it only checked its wait. */
-  failWait(context: PartitionContext, request: Request, thrown: unknown): ErrorReply {
-    return this.failRequest(context, request, thrown, context.keyspace.savepoint());
   }
 
   /**
@@ -71,7 +64,12 @@ export class Containment {
     const { keyspace } = context;
     this.#report(context, { source: 'doctor', thrown });
     if (keyspace.effectCount > effectCount) keyspace.rebuild(effectCount);
-    undo(this.#meta.keyspace, undefined);
+    this.#repair(context);
+  }
+
+  /** Removes a write that was interrupted outside an attempt. */
+  #repair(context: PartitionContext): void {
+    for (const { keyspace } of [context, this.#meta]) if (!keyspace.isIntact) keyspace.rebuild();
   }
 
   /** Ends the interrupted command. Throws again if the bug has to end the process. */
@@ -84,10 +82,4 @@ export class Containment {
     server.timeLimit.begin();
     server.onBug(bug);
   }
-}
-
-/** Without a savepoint, removes only a write that was interrupted. */
-function undo(keyspace: Keyspace, savepoint: Savepoint | undefined): void {
-  if (!keyspace.isIntact) keyspace.rebuild(savepoint?.effectCount);
-  if (savepoint !== undefined) keyspace.rollback(savepoint);
 }

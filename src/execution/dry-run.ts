@@ -1,6 +1,7 @@
 import type { ByteString } from '../base/byte-string.ts';
 import { limits } from '../base/limits.ts';
 import { TimeLimitExceeded, TrialOver } from '../base/meter.ts';
+import { Attempt } from '../commands/attempt.ts';
 import { keysOf, purposeOf } from '../commands/command.ts';
 import type { Call, CommandRunner, Intent, Purpose } from '../doctor/call.ts';
 import { hasOwner, ownersOf } from '../doctor/owners.ts';
@@ -63,11 +64,9 @@ export class DryRun implements CommandRunner {
     const { keyspace, server, nodeId, isEphemeral } = context;
     const command = context.commands.find(args);
     if (command?.runs !== 'keys') return undefined;
-    const savepoint = keyspace.savepoint();
-    const { counts, history } = keyspace;
-    const { hitCount, missCount } = counts;
-    const { refusalCount } = history.counts;
+    const attempt = new Attempt(context);
     server.timeLimit.begin(limits.dryRunMicros);
+    attempt.begin();
     try {
       prepare();
       // Node 0 has no votes.
@@ -78,12 +77,9 @@ export class DryRun implements CommandRunner {
       throw thrown;
     } finally {
       context.leave();
-      // Otherwise, `Containment` removes the writes of the run.
-      if (keyspace.isIntact) keyspace.rollback(savepoint);
+      attempt.discard();
       server.timeLimit.begin();
       Object.assign(context, { nodeId, isEphemeral });
-      Object.assign(counts, { hitCount, missCount });
-      history.counts.refusalCount = refusalCount;
     }
   }
 }

@@ -2,6 +2,7 @@ import type { ByteString } from '../base/byte-string.ts';
 import { assert } from '../base/errors.ts';
 import type { Meter } from '../base/meter.ts';
 import { timing } from '../base/timing.ts';
+import { Attempt } from '../commands/attempt.ts';
 import { type Command, type CommandTable, keysOf } from '../commands/command.ts';
 import type { Caller, Counted, KeyContext, ServerPort, WaitedKey } from '../commands/context.ts';
 import type { Doctor } from '../doctor/doctor.ts';
@@ -101,6 +102,8 @@ export class PartitionMap {
 export class PartitionContext implements KeyContext {
   readonly partition: Partition;
   readonly queue: WaitQueue;
+  /** The run of the current request. */
+  readonly attempt: Attempt = new Attempt(this);
   readonly server: ServerPort;
   readonly meter: Meter;
   readonly commands: CommandTable;

@@ -1,5 +1,6 @@
 import { assert } from '../base/errors.ts';
 import { limits } from '../base/limits.ts';
+import { Attempt } from '../commands/attempt.ts';
 import { keysOf } from '../commands/command.ts';
 import { timeLimitReply } from '../commands/context.ts';
 import { findOwnerOfRequest } from '../keyspace/holders.ts';
@@ -135,19 +136,20 @@ export class Waiting {
       command.wait?.ownerOf?.(work.args);
       return undefined;
     } catch (thrown) {
-      return this.#options.containment.failWait(context, request, thrown);
+      return this.#options.containment.failRequest(context, request, thrown);
     }
   }
 
   #timeoutReplyOf(context: PartitionContext, request: WaitingRequest): Reply {
-    const savepoint = context.keyspace.savepoint();
+    const attempt = new Attempt(context);
     this.#options.enter(context, request);
     context.server.timeLimit.begin();
+    attempt.begin();
     try {
       return request.command.wait?.endReply?.(context, request.work.args) ?? request.reply;
     } catch (thrown) {
       if (!isBug(thrown)) return timeLimitReply(thrown);
-      return this.#options.containment.failRequest(context, request, thrown, savepoint);
+      return this.#options.containment.failRequest(context, request, thrown, attempt);
     } finally {
       context.leave();
     }
@@ -191,7 +193,7 @@ export class Waiting {
       if (next.state !== 'parked') continue;
       const bug = queue.findBug(next);
       if (bug !== undefined) {
-        next.finish(containment.failWait(context, next, bug.thrown));
+        next.finish(containment.failRequest(context, next, bug.thrown));
         continue;
       }
       runAgain(context, next);

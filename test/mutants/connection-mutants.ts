@@ -28,7 +28,7 @@ export const connectionMutants: readonly Mutant[] = [
   },
   mutant('trial-kept', 'a command that runs out of its trial is not rolled back', 1, {
     file: 'src/execution/execution.ts',
-    from: 'const counts = this.#counts(request, refusal);',
-    to: 'const counts = this.#counts(request, refusal); if (!counts) return undefined;',
+    from: 'context.attempt.discard();',
+    to: ';',
   }),
 ];

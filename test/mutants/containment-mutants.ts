@@ -10,17 +10,17 @@ function failing(name: string, breaks: string, edit: Edit): Mutant {
 export const containmentMutants: readonly Mutant[] = [
   failing('bug-keeps-writes', 'a request that throws keeps its earlier writes', {
     file: containment,
-    from: 'keyspace.rollback(savepoint);',
+    from: 'attempt.discard();',
     to: ';',
   }),
   failing('bug-keeps-scripts', 'a transaction that throws keeps its writes in partition 0', {
-    file: containment,
-    from: 'undo(this.#meta.keyspace, metaSavepoint);',
-    to: 'undo(this.#meta.keyspace, undefined);',
+    file: 'src/execution/execution.ts',
+    from: 'context.attempt, meta.attempt',
+    to: 'context.attempt',
   }),
   failing('bug-keeps-half-a-write', 'a leader continues after an interrupted write', {
-    file: containment,
-    from: 'keyspace.rebuild(savepoint?.effectCount);',
+    file: 'src/commands/attempt.ts',
+    from: 'keyspace.rebuild(this.#savepoint?.effectCount);',
     to: ';',
   }),
   failing('bug-hides-proposed', 'after an interrupted write, commands miss proposed entries', {

@@ -72,7 +72,7 @@ export const lateMutants: readonly Mutant[] = [
   }),
   simulated('late-transaction-applies', 'a late transaction overwrites a newer write', 3, {
     file: execution,
-    from: 'applyLateRule(context, request, effectCount) ?? reply',
+    from: 'applyLateRule(context, request, firstEffect) ?? reply',
     to: 'reply',
   }),
   compared(

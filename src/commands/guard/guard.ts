@@ -16,6 +16,7 @@ import type { Keyspace } from '../../keyspace/keyspace.ts';
 import { type Lease, NEVER } from '../../keyspace/lease.ts';
 import { type Change, changeBetween } from '../../keyspace/lock-watcher.ts';
 import { ownError, type Reply } from '../../resp/reply.ts';
+import { Attempt } from '../attempt.ts';
 import { type Command, type KeyCommand, keysOf, purposeOf } from '../command.ts';
 import type { KeyContext, ServerPort } from '../context.ts';
 import { mayBeUnique } from '../votes/levels.ts';
@@ -128,14 +129,12 @@ export class Guard {
       }
     }
     if (leases.size === 0) return command.execute(context, args);
-    const savepoint = keyspace.savepoint();
+    const attempt = new Attempt(context);
+    const firstEffect = attempt.begin();
     let reply = command.execute(context, args);
-    if (keyspace.effectCount === savepoint.effectCount) return reply;
+    if (keyspace.effectCount === firstEffect) return reply;
     const blocks = [...leases.values()].flatMap((lease) => findBlock(call, lease) ?? []);
-    if (blocks.length > 0) {
-      keyspace.rollback(savepoint);
-      reply = runBlocked(call, blocks);
-    }
+    if (blocks.length > 0) reply = runBlocked(call, blocks, attempt);
     const counted = new Set<number>();
     for (const lease of leases.values()) this.#learn(call, lease, counted);
     return reply;
@@ -305,11 +304,17 @@ function isBlindOverwrite(call: Call, { change, sender, handover, isNamed }: Int
 }
 
 /** Returns the reply for missing keys. A command that stores a value gets an error instead. */
-function runBlocked({ command, context, args }: Call, blocks: readonly Block[]): Reply {
+function runBlocked(
+  { command, context, args }: Call,
+  blocks: readonly Block[],
+  attempt: Attempt,
+): Reply {
   const { keyspace } = context;
   for (const block of blocks) assertPromises(command, block);
   const hidden = new Set(blocks.map(({ lease }) => lease.key));
   const isRefused = blocks.some(({ change }) => isStore(command, change));
+  if (isRefused) attempt.rollback();
+  else attempt.discard();
   const reply = isRefused ? LOCKED : keyspace.without(hidden, () => command.execute(context, args));
   for (const { lease, change, record } of blocks) {
     writeKeyRecord(keyspace, lease, record);
