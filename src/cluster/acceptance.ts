@@ -158,8 +158,8 @@ export class Acceptance {
   }
 
   /**
-   * An accepted copy is the original from now on, even under a leader of 0.4.0, which doesn't leap
-   * at once. Nothing accepts a moving copy, except the commit of its leap.
+   * An accepted copy is the original from now on. Nothing accepts a moving copy, except the commit
+   * of its leap.
    */
   #maybeEndLeap(): void {
     const leap = this.#leap;

@@ -1,7 +1,7 @@
 import { assertNever } from '../base/errors.ts';
 import { limits } from '../base/limits.ts';
 import { timing } from '../base/timing.ts';
-import { protocolVersions, sharedStateVersion } from '../base/versions.ts';
+import { protocolVersions } from '../base/versions.ts';
 import { preferredIdsOf } from '../commands/server/cluster-view.ts';
 import type { Partition } from '../partition/partition.ts';
 import { incarnationOf, NO_REPLICA, nodeOf, type ReplicaId, replicaOf } from '../raft/types.ts';
@@ -171,12 +171,6 @@ export class Cluster {
     }
     // Data of earlier releases can name a version that this build no longer speaks.
     return Math.max(protocolVersions.oldest, lowest);
-  }
-
-  /** Whether the peer has introduced itself as release 0.4.0, which knows fewer messages. */
-  runsOldRelease(nodeId: number): boolean {
-    const hello = this.helloOf(nodeId);
-    return hello !== undefined && (hello.protocolVersions?.current ?? 0) < sharedStateVersion;
   }
 
   #recordedVersion(): number {

@@ -91,7 +91,8 @@ export function encodeControl(message: ControlMessage): Buffer {
       break;
     case 'settings':
       writeValues(writer, message.values);
-      writeValues(writer, message.changes);
+      // Releases up to 0.6.0 expect a second list.
+      writer.varint(0);
       break;
     case 'settings-proposal':
       writer.string(message.processId);
@@ -169,7 +170,7 @@ export function decodeControl(body: Buffer): ControlMessage {
     return { kind: 'claim', nodeId, incarnation, claim };
   }
   if (code === kindCodes.settings) {
-    return { kind: 'settings', nodeId, values: readValues(reader), changes: readValues(reader) };
+    return { kind: 'settings', nodeId, values: readValues(reader) };
   }
   if (code === kindCodes['settings-proposal']) {
     const [processId, number] = [reader.string(), reader.varint()];

@@ -38,9 +38,9 @@ export interface HealthReport {
   /** By partition that the node leads, the replicas that don't acknowledge entries in time. */
   readonly laggards: ReadonlyMap<number, readonly ReplicaId[]>;
   readonly interest: Interest;
-  /** Set while `--tokens-above now` gives no protection with the node's clock. 0.4.0 ignores it. */
+  /** Set while `--tokens-above now` gives no protection with the node's clock. */
   readonly hasTokenWarning?: true;
-  /** The release of Fencepost that the node runs. 0.4.0 neither sends nor reads it. */
+  /** The release of Fencepost that the node runs. */
   readonly version?: string;
   /** Releases up to 0.6.0 neither send nor read this field and the following ones. */
   readonly usersFile?: UsersFileState | undefined;

@@ -1,6 +1,5 @@
 import type { Log } from '../base/log.ts';
 import { timing } from '../base/timing.ts';
-import { sharedStateVersion } from '../base/versions.ts';
 import type { UsersFileState } from '../commands/server/cluster-view.ts';
 import { isReachable, type NodeState } from '../commands/server/node-state.ts';
 import { type Interest, interests } from '../partition/interest.ts';
@@ -125,10 +124,7 @@ export class Health {
    */
   findVersion(nodeId: number): string | undefined {
     if (nodeId === this.#options.nodeId) return this.#options.version;
-    if (this.#linkStateOf(nodeId) !== 'up') return undefined;
-    // 0.4.0 reports no version, but no other release that can connect has its protocol.
-    const protocol = this.helloOf(nodeId)?.protocolVersions.current ?? sharedStateVersion;
-    return protocol < sharedStateVersion ? '0.4.0' : this.#findReport(nodeId)?.version;
+    return this.#linkStateOf(nodeId) === 'up' ? this.#findReport(nodeId)?.version : undefined;
   }
 
   /** Whether both links to the replica's node work, and the node still has this incarnation. */

@@ -29,7 +29,6 @@ interface LeftOutOptions {
 
 interface Peers {
   readonly health: Pick<Health, 'stateOf' | 'isSteady'>;
-  runsOldRelease(nodeId: number): boolean;
 }
 
 /** What a node has to be told. */
@@ -76,9 +75,7 @@ export class LeftOutNodes {
     const { health } = this.#cluster;
     for (const [peer, omission] of this.#omissions) {
       const ageMs = monotonicMs() - omission.missedAtMs;
-      if (this.#cluster.runsOldRelease(peer)) {
-        this.#omissions.delete(peer);
-      } else if (omission.isSent) {
+      if (omission.isSent) {
         const hasArrived = ageMs >= timing.steadyMs && health.isSteady(peer, timing.steadyMs);
         if (hasArrived) this.#omissions.delete(peer);
       } else if (health.stateOf(peer) === 'down') {

@@ -21,8 +21,6 @@ export type SettingValues = ReadonlyMap<ByteString, ByteString>;
 export interface SettingsReport {
   readonly nodeId: number;
   readonly values: SettingValues;
-  /** The settings that the receiver must change. Empty unless a member runs 0.4.0. */
-  readonly changes: SettingValues;
 }
 
 /** This node's settings that must be the same on every node. */
@@ -47,9 +45,7 @@ interface Peers {
   readonly health: Pick<Health, 'helloOf' | 'stateOf'>;
 }
 
-const NO_VALUES: SettingValues = new Map();
-
-/** Reports carry the ID of the process among the values, where 0.4.0 passes it on unchanged. */
+/** Reports carry the ID of the process among the values. */
 const processIdName = 'process-id';
 
 /** Knows the process and the shared settings of every member. */
@@ -87,7 +83,7 @@ export class MemberSettings {
     const own = this.#options.settings?.read().get(name);
     return [...this.#cluster.peers.keys()].filter((nodeId) => {
       const values = this.#findCurrent(nodeId) ?? this.#received.get(nodeId);
-      // A node of 0.4.0 shares fewer settings.
+      // A node of an earlier release shares fewer settings.
       return values === undefined || (values.get(name) ?? own) !== own;
     });
   }
@@ -104,23 +100,22 @@ export class MemberSettings {
     for (const nodeId of this.#cluster.peers.keys()) this.#store(nodeId);
   }
 
-  receive({ nodeId, values, changes }: SettingsReport): void {
+  receive({ nodeId, values }: SettingsReport): void {
     if (!this.#cluster.peers.has(nodeId)) return;
     this.#received.set(nodeId, values);
-    if (changes.size > 0) this.#options.settings?.adopt(changes, nodeId);
     this.check();
   }
 
   /** Sends this node's values to the peers that don't have them. */
-  report(changes: SettingValues = NO_VALUES): void {
+  report(): void {
     const { nodeId, settings, sendControl, onProgress } = this.#options;
     const own = settings?.read();
     if (own === undefined) return;
     for (const peer of this.#cluster.peers.keys()) {
       if (peer === nodeId || this.#cluster.health.helloOf(peer) === undefined) continue;
-      if (changes.size === 0 && this.#sent.get(peer) === own) continue;
+      if (this.#sent.get(peer) === own) continue;
       const values = this.#withProcessId(own);
-      const message: ControlMessage = { kind: 'settings', nodeId, values, changes };
+      const message: ControlMessage = { kind: 'settings', nodeId, values };
       if (sendControl(peer, encodeControl(message))) this.#sent.set(peer, own);
       onProgress();
     }

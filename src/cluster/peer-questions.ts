@@ -54,7 +54,6 @@ export interface PeerQuestionsOptions {
 interface Peers {
   readonly peers: ReadonlyMap<number, string>;
   readonly health: Pick<Health, 'stateOf'>;
-  runsOldRelease(nodeId: number): boolean;
 }
 
 interface OpenQuestion {
@@ -122,9 +121,8 @@ export class PeerQuestions {
     const { nodeId, monotonicMs } = this.#options;
     const { inquiry, questionId, byNode } = open;
     const silentIds = [...peers.keys()].filter((id) => !byNode.has(id));
-    const askedIds = silentIds.filter((id) => !this.#cluster.runsOldRelease(id));
     const answers = { byNode, silentIds };
-    const areAllDown = askedIds.every((id) => health.stateOf(id) === 'down');
+    const areAllDown = silentIds.every((id) => health.stateOf(id) === 'down');
     const isComplete = areAllDown && inquiry.isEnough(answers);
     if (isComplete || monotonicMs() >= open.deadlineMs) {
       this.#open.delete(questionId);
@@ -134,7 +132,7 @@ export class PeerQuestions {
     if (monotonicMs() < open.askAtMs) return;
     open.askAtMs = monotonicMs() + timing.controlRetryMs;
     const { topic, args } = inquiry;
-    for (const id of askedIds)
+    for (const id of silentIds)
       this.#send(id, { kind: 'question', nodeId, questionId, topic, args });
   }
 

@@ -70,10 +70,8 @@ interface SettingChangesOptions extends MemberSettingsOptions {
 }
 
 interface Peers {
-  readonly peers: ReadonlyMap<number, string>;
   readonly health: Pick<Health, 'stateOf'>;
   readonly leftOut: Pick<LeftOutNodes, 'add'>;
-  runsOldRelease(nodeId: number): boolean;
 }
 
 /** This is no error, because a library that sends CONFIG SET when it connects would give up. */
@@ -94,8 +92,6 @@ export class SettingChanges {
   /** The `scriptsIndex` of partition 0 when this node last read the records. */
   #readIndex = -1;
   #changeCount = 0;
-  /** The number of the last change that `#broadcast` has sent. */
-  #broadcastCount = 0;
   #proposeAtMs = 0;
   #waiters: Waiter[] = [];
 
@@ -182,8 +178,6 @@ export class SettingChanges {
 
   #propose(): void {
     if (this.#unrecorded.size === 0) return;
-    const isMixed = [...this.#cluster.peers.keys()].some((id) => this.#cluster.runsOldRelease(id));
-    if (isMixed) return this.#broadcast();
     const { nodeId, meta, members, monotonicMs, pass, onProgress } = this.#options;
     const changes = [...this.#unrecorded].map(([name, { value }]) => {
       return { name, value, replaces: this.#seen.get(name) ?? '' };
@@ -193,23 +187,6 @@ export class SettingChanges {
     if (meta.ready) this.record(proposal);
     else pass({ kind: 'settings-proposal', ...proposal });
     onProgress();
-  }
-
-  /**
-   * A node of 0.4.0 reads no records, so the changes go to all peers once, without an order. A
-   * change counts as recorded once a majority has its value.
-   */
-  #broadcast(): void {
-    const { members } = this.#options;
-    if (this.#broadcastCount < this.#changeCount) {
-      members.report(new Map([...this.#unrecorded].map(([name, { value }]) => [name, value])));
-      this.#broadcastCount = this.#changeCount;
-    }
-    for (const [name, change] of this.#unrecorded) {
-      const hasMajority = 2 * members.findLacking(name).length < this.#cluster.peers.size;
-      if (hasMajority) this.#noteRecorded(name, change.number);
-      else if (this.#isOverdue(change)) this.#unrecorded.delete(name);
-    }
   }
 
   #answer(): void {

@@ -2,9 +2,8 @@ import type { ByteString } from '../base/byte-string.ts';
 import { limits } from '../base/limits.ts';
 import { nodeOf, type ReplicaId } from '../raft/types.ts';
 import { array, bulk, integer, ownError, type Reply } from '../resp/reply.ts';
-import type { Health } from './health.ts';
 import type { LeftOutNodes } from './left-out.ts';
-import type { Answers, PeerQuestions } from './peer-questions.ts';
+import type { PeerQuestions } from './peer-questions.ts';
 
 /*
  * Counts the subscribers of all nodes (PUBSUB NUMSUB), for clients that see a single server.
@@ -20,7 +19,6 @@ import type { Answers, PeerQuestions } from './peer-questions.ts';
 
 interface Peers {
   readonly questions: Pick<PeerQuestions, 'ask'>;
-  readonly health: Pick<Health, 'stateOf'>;
   readonly leftOut: Pick<LeftOutNodes, 'add'>;
 }
 
@@ -36,20 +34,17 @@ const NO_ANSWERS = ownError(
 
 /** Replies as PUBSUB NUMSUB does. */
 export function countSubscribers(
-  { questions, health, leftOut }: Peers,
+  { questions, leftOut }: Peers,
   voters: readonly ReplicaId[],
   channels: readonly ByteString[],
   reply: (reply: Reply) => void,
 ): void {
-  // A running node of 0.4.0 can't be asked, so its subscribers are missing until it is upgraded.
-  const isPresent = (nodeId: number, { byNode }: Answers): boolean =>
-    byNode.has(nodeId) || health.stateOf(nodeId) !== 'down';
   const isAsked = questions.ask({
     topic: 'subscribers',
     args: channels,
     waitMsMax: limits.leaderWaitMs,
-    isEnough: (answers) =>
-      2 * voters.filter((id) => isPresent(nodeOf(id), answers)).length > voters.length,
+    isEnough: ({ byNode }) =>
+      2 * voters.filter((id) => byNode.has(nodeOf(id))).length > voters.length,
     done: ({ byNode, silentIds }, isComplete) => {
       if (!isComplete) return reply(NO_ANSWERS);
       for (const nodeId of silentIds) leftOut.add(nodeId, channels);

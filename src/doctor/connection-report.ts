@@ -16,8 +16,7 @@ export type Sighting =
   | { readonly kind: 'absent' };
 
 export interface ConnectionReport {
-  /** Undefined if the node runs release 0.4.0. */
-  readonly nodeId: number | undefined;
+  readonly nodeId: number;
   /** By address. */
   readonly sightings: ReadonlyMap<string, Sighting>;
 }
@@ -48,7 +47,6 @@ export function findClosedAtMs(
 
 /**
  * Returns the arguments of KDOCTOR: pairs of an address and a sighting, after `node` and its id.
- * A leader of release 0.4.0 understands the `0` of an open connection, and ignores the rest.
  */
 export function encodeReport({ nodeId, sightings }: ConnectionReport): readonly ByteString[] {
   const pairs = [...sightings].flatMap(([address, sighting]) => [address, textOf(sighting)]);
@@ -57,13 +55,11 @@ export function encodeReport({ nodeId, sightings }: ConnectionReport): readonly 
 
 export function decodeReport(args: readonly ByteString[]): ConnectionReport {
   const sightings = new Map<string, Sighting>();
-  let nodeId: number | undefined;
-  for (let at = 0; at < args.length; at += 2) {
+  for (let at = 2; at < args.length; at += 2) {
     const [name = '', text = ''] = args.slice(at, at + 2);
-    if (name === 'node') nodeId = Number(text);
-    else sightings.set(name, sightingOf(text));
+    sightings.set(name, sightingOf(text));
   }
-  return { nodeId, sightings };
+  return { nodeId: Number(args[1]), sightings };
 }
 
 function textOf(sighting: Sighting): ByteString {

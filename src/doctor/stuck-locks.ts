@@ -174,7 +174,7 @@ export class StuckLocks {
       if (sighting?.kind === 'open') entry.openAtMs = nowMs;
       // The report may be about another lease, and older than this one.
       if (sighting === undefined || entry.state !== 'overdue') continue;
-      if (nodeId !== undefined) entry.sightings.set(nodeId, sighting);
+      entry.sightings.set(nodeId, sighting);
     }
   }
 

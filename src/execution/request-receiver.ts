@@ -1,6 +1,5 @@
 import type { ByteString } from '../base/byte-string.ts';
 import { limits } from '../base/limits.ts';
-import { lateVersion } from '../base/versions.ts';
 import {
   encodeResponse,
   type PeerRequest,
@@ -98,10 +97,6 @@ class SendingNode implements Origin {
     this.#options = options;
   }
 
-  get marksLate(): boolean {
-    return this.#options.cluster.protocolVersionOf(this.nodeId) >= lateVersion;
-  }
-
   get hasRoom(): boolean {
     return this.withheldBytes + this.#outboxBytes < limits.largeBytesInFlightMax;
   }
@@ -128,7 +123,7 @@ class SendingNode implements Origin {
 
   checkRoll(): boolean {
     const { turn } = this.#options;
-    if (this.#roll.isRecent(turn.nowMicros) || !this.marksLate) return true;
+    if (this.#roll.isRecent(turn.nowMicros)) return true;
     this.#maybeCallRoll();
     return false;
   }
@@ -168,7 +163,7 @@ class SendingNode implements Origin {
     // Calling ahead saves the next request a round trip.
     const { partitions } = this.#options;
     const leads = partitions.all.some(({ partition }) => partition.raft.isLeader);
-    if (leads && this.marksLate) this.#maybeCallRoll();
+    if (leads) this.#maybeCallRoll();
   }
 
   /** Notes that answers may be lost. The node may be gone, so its clients stop waiting for keys. */

@@ -29,8 +29,6 @@ export interface Origin {
   readonly startId: ByteString;
   /** False once the node has started again. */
   readonly isCurrent: boolean;
-  /** False for a node of 0.4.0, which knows neither late requests nor roll calls. */
-  readonly marksLate: boolean;
   /** The highest id so far. */
   readonly lastId: number;
   /** Whether another large reply fits on the way to the node. */
@@ -54,8 +52,7 @@ class ReceivedRequest extends Request {
     this.id = id;
     this.ticket = received.ticket;
     this.receipt = { sender, id, previousId: sequence.previousId };
-    // An abandoned request from a node of 0.4.0 has no index, so any write overtakes it.
-    this.isLate = received.delayIndex !== undefined || this.isAbandoned;
+    this.isLate = received.delayIndex !== undefined;
     this.sinceIndex = received.delayIndex ?? 0;
   }
 }
@@ -203,7 +200,7 @@ export class RequestStream {
     if (reply === NONE) return;
     if (reply.kind === 'error') this.#reportError(reply, work);
     const scriptsIndex = this.#options.gate.ownIndex;
-    const sinceIndex = this.#origin.marksLate ? chain.sinceIndex : undefined;
+    const { sinceIndex } = chain;
     this.#answer(id, { kind: 'done', reply, micros, scriptsIndex, sinceIndex });
   }
 

@@ -1,7 +1,7 @@
 import { describe, expect, test } from 'vitest';
 import { limits } from '../../src/base/limits.ts';
 import { timing } from '../../src/base/timing.ts';
-import { protocolVersions as ownVersions } from '../../src/base/versions.ts';
+import { protocolVersions } from '../../src/base/versions.ts';
 import { decodeControl } from '../../src/cluster/control-message.ts';
 import { Health } from '../../src/cluster/health.ts';
 import { findRelief, groupOf } from '../../src/cluster/leadership.ts';
@@ -95,7 +95,7 @@ class Trio {
     return this.#members[nodeId - 1] as Member;
   }
 
-  link(from: number, to: number, protocolVersions = ownVersions): void {
+  link(from: number, to: number): void {
     const helloOf = (nodeId: number) => ({ nodeId, incarnation: 1, protocolVersions }) as PeerHello;
     this.#links.add(`${from}>${to}`);
     this.at(to).health.linkUp(helloOf(from), 'incoming');
@@ -328,14 +328,14 @@ test('a node reports its first subscriber at once, and the loss of its last one 
   expect(peerInterests.get(2)).toBe('nothing');
 });
 
-test("a node's version is known only while it is connected, and 0.4.0 by its protocol", () => {
+test("a node's version is known only while it is connected", () => {
   const trio = new Trio();
   const versions = () => ids.map((id) => trio.at(1).health.findVersion(id));
   expect(versions()).toEqual(['1.0.1', '1.0.2', '1.0.3']);
   trio.cut(1, 3);
   expect(versions()).toEqual(['1.0.1', '1.0.2', undefined]);
-  trio.link(1, 3, { oldest: 12, current: 14 });
-  expect(versions()).toEqual(['1.0.1', '1.0.2', '0.4.0']);
+  trio.link(1, 3);
+  expect(versions()).toEqual(['1.0.1', '1.0.2', '1.0.3']);
   expect(ids.map((id) => trio.at(2).health.hasTokenWarning(id))).toEqual([false, false, false]);
 });
 

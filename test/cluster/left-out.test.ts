@@ -12,7 +12,6 @@ function setUp() {
     { nodeId: 1, monotonicMs: () => state.nowMs, sendControl },
     {
       health: { stateOf: () => (state.isDown ? 'down' : 'up'), isSteady: () => !state.isDown },
-      runsOldRelease: () => false,
     },
   );
   const pass = (ms: number) => {

@@ -106,24 +106,6 @@ test('thousands of connections that send the same change all get OK, for a few m
   expect(nodes.sentCount - sentCount).toBeLessThan(30);
 });
 
-test('while a member runs 0.4.0, a change goes directly to the peers', () => {
-  const nodes = settled();
-  nodes.old.add(2);
-  nodes.leader = 0;
-  const replies = nodes.set(1, { 'max-ttl': '60' });
-  nodes.settle();
-  expect([replies, nodes.valuesOf('max-ttl')]).toEqual([[OK], [60, 60, 60]]);
-});
-
-test('while a member runs 0.4.0, a change that no majority has gets PARTIAL', () => {
-  const nodes = settled();
-  nodes.old.add(2);
-  nodes.down.add(2).add(3);
-  const replies = nodes.set(1, { 'max-ttl': '60' });
-  for (let second = 0; second < 5; second += 1) nodes.settle();
-  expect(replies).toEqual([PARTIAL]);
-});
-
 test('a change that waits for a leader never gives way to one from before the restart', () => {
   const nodes = settled();
   nodes.set(1, { 'max-ttl': '100' });

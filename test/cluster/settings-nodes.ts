@@ -29,8 +29,6 @@ export class Nodes {
   readonly down = new Set<number>();
   readonly inFlight: (readonly [number, Buffer])[] = [];
   leader = 3;
-  /** The nodes that the others take for release 0.4.0. */
-  readonly old = new Set<number>();
   readonly leftOut = new Set<number>();
   nowMs = 0;
   sentCount = 0;
@@ -63,7 +61,6 @@ export class Nodes {
         stateOf: (id: number) => (this.down.has(id) ? ('down' as const) : ('up' as const)),
       },
       leftOut: this.leftOut,
-      runsOldRelease: (id: number) => this.old.has(id),
     };
     const members = new MemberSettings(options, cluster);
     const monotonicMs = () => this.nowMs;

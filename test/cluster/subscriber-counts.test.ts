@@ -29,7 +29,6 @@ function threeNodes() {
     return new PeerQuestions(options, {
       peers: new Map(ids.map((id) => [id, ''])),
       health,
-      runsOldRelease: () => false,
     });
   });
   const pass = (ms: number) => {
@@ -46,7 +45,7 @@ function threeNodes() {
     const replies: Reply[] = [];
     const [questions] = nodes;
     const done = (reply: Reply) => replies.push(reply);
-    if (questions) countSubscribers({ questions, health, leftOut }, voters, channels, done);
+    if (questions) countSubscribers({ questions, leftOut }, voters, channels, done);
     return replies;
   };
   return { state, pass, count, leftOut };

@@ -25,16 +25,8 @@ test.each<[string, (Sighting | undefined)[], number | undefined]>([
   expect(findClosedAtMs(sightings, 50_000)).toBe(atMs);
 });
 
-test('a leader of release 0.4.0 reads an open connection from a report, and no closed one', () => {
+test('a decoded report equals the encoded one', () => {
   const sightings = new Map(Object.entries({ 'h:1': open, 'h:2': closed(5, 9), 'h:3': absent }));
   const args = encodeReport({ nodeId: 2, sightings });
   expect(decodeReport(args)).toEqual({ nodeId: 2, sightings });
-  const times = [...sightings.keys()].map((address) => Number(args[args.indexOf(address) + 1]));
-  expect(times).toEqual([0, Number.NaN, Number.NaN]);
-});
-
-test('a report of release 0.4.0 shows an open connection, and no closed one', () => {
-  const sightings = new Map(Object.entries({ 'h:1': open, 'h:2': absent }));
-  const report = decodeReport(['h:1', '0', 'h:2', '1700000000000']);
-  expect(report).toEqual({ nodeId: undefined, sightings });
 });

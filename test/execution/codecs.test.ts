@@ -106,7 +106,13 @@ const { reply } = fc.letrec<{ reply: Reply }>((tie) => ({
 }));
 
 const answer: fc.Arbitrary<ResponseBody> = fc.oneof(
-  fc.record({ kind: fc.constant('done' as const), reply, micros: count, scriptsIndex: count }),
+  fc.record({
+    kind: fc.constant('done' as const),
+    reply,
+    micros: count,
+    scriptsIndex: count,
+    sinceIndex: count,
+  }),
   fc.record({ kind: fc.constant('refused' as const), term: count, leader: count }),
   fc.constantFrom<ResponseBody>(
     { kind: 'lost' },
@@ -126,7 +132,7 @@ test('a decoded request equals the encoded one', () => {
   );
 });
 
-test('a request has the bytes that a node of 0.4.0 sends and expects', () => {
+test('a request has the bytes that a node of 0.5.0 expects, and its own are understood', () => {
   const barrier: PeerRequest = {
     startId: 'a',
     id: 7,
@@ -138,7 +144,8 @@ test('a request has the bytes that a node of 0.4.0 sends and expects', () => {
     ticket: undefined,
     work: { kind: 'read-index' },
   };
-  expect(encodeRequest(barrier).toString('hex')).toBe('01610701020e03010207');
+  expect(encodeRequest(barrier).toString('hex')).toBe('01610701020403010207');
+  expect(decodeRequest(Buffer.from('01610701020e03010207', 'hex'))).toEqual(barrier);
 });
 
 test('a log entry keeps its effects and its receipts', () => {
@@ -218,7 +225,13 @@ test('random bytes are rejected with DATA_DAMAGED', () => {
 test('deeply nested replies are decoded without recursion', () => {
   let nested: Reply = { kind: 'integer', value: 1 };
   for (let depth = 0; depth < 50_000; depth += 1) nested = { kind: 'array', items: [nested] };
-  const answered = { kind: 'done', reply: nested, micros: 0, scriptsIndex: 0 } as const;
+  const answered = {
+    kind: 'done',
+    reply: nested,
+    micros: 0,
+    sinceIndex: 0,
+    scriptsIndex: 0,
+  } as const;
   const bytes = encodeResponse({ startId: '', id: 1, partition: 1, answer: answered });
   const decoded = decodeResponse(bytes).answer;
   let inner = decoded.kind === 'done' ? decoded.reply : undefined;
@@ -250,6 +263,7 @@ test('one large message does not enlarge the encoders permanently', async () => 
       const answer: ResponseBody = {
         kind: 'done',
         micros: 0,
+        sinceIndex: 0,
         scriptsIndex: 0,
         reply: { kind: 'array', items },
       };

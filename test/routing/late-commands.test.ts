@@ -303,13 +303,6 @@ test('a flush that is late in only some partitions does not claim that it change
   expect([replies, ask('GET k')]).toEqual([[expect.stringMatching(/^UNCERTAIN/)], 'b']);
 });
 
-test('any write overtakes an abandoned release from a node of 0.4.0', () => {
-  const mixed = start();
-  mixed.cluster.protocolVersion = 14;
-  const steps = { before: [setNx], delayed: ['DEL k'] };
-  expect(delay('a frozen follower', steps, mixed).replies).toEqual([LATE]);
-});
-
 test('a late release ends no lease that another connection of its node has just got', () => {
   const { cluster, ask } = start();
   const [first, second] = [cluster.node(3).open(), cluster.node(3).open()];

@@ -23,7 +23,7 @@ function start() {
   let nowMs = 0;
   const partition = { leaders: 1 };
   const profile = { tickMs: 50, drift: 0, network };
-  const checker = new LateChecker({ profile, sinceMicros: 0, nowMicros: () => 1_000 * nowMs });
+  const checker = new LateChecker({ profile, nowMicros: () => 1_000 * nowMs });
   const send = (times: Times, own: Partial<LateWrite> = {}, connection: object = {}) => {
     const { sentMs, hungUpMs = Infinity, pauseMs, unreadMs } = times;
     const write: LateWrite = { id: checker.nextId(), kind: 'set', place: 0, ...own };

@@ -28,8 +28,6 @@ export type Journey = Pick<
 
 export interface LateCheckerOptions {
   readonly profile: Pick<Profile, 'tickMs' | 'drift' | 'network'>;
-  /** The rule protects the requests that are sent from this time on. */
-  readonly sinceMicros: number;
   readonly nowMicros: () => number;
 }
 
@@ -276,7 +274,6 @@ export class LateChecker {
   #isRemembered({ run, atMicros }: Acknowledged, journey: Journey): boolean {
     // A new leader may have restarted, and doesn't know which writes were late.
     if (run.leaderCount !== this.#partition.leaders) return false;
-    if (run.sent.journey.sentAtMicros < this.#options.sinceMicros) return false;
     return atMicros < this.#findDelayStart(journey);
   }
 
@@ -293,9 +290,8 @@ export class LateChecker {
 
   /** Returns why a write is late, if the nodes could know that before it ran. */
   #findLateness({ journey, passes }: Sent, ranAtMicros: number): Lateness | undefined {
-    const { profile, sinceMicros } = this.#options;
-    const { sentAtMicros, arrivesAtMicros, hungUpAtMicros, pauses } = journey;
-    if (sentAtMicros < sinceMicros) return undefined;
+    const { profile } = this.#options;
+    const { arrivesAtMicros, hungUpAtMicros, pauses } = journey;
     const slackMicros = 1_000 * profile.tickMs + turnMicros;
     const exceeds = (micros: number, limitMicros: number): boolean =>
       (micros - slackMicros) * (1 - profile.drift) > limitMicros;

@@ -73,8 +73,6 @@ const recordsMax = 11;
 const spareCount = 6;
 const goneStartsOneIn = 4;
 const upgradeStepMs = 500;
-/** After this time, all nodes know that the others are upgraded, even if one was cut off. */
-const upgradeMsMax = 60_000;
 /** In a cluster without faults, the leader learns within this time that a client has left. */
 const cancelMicrosMax = 2_000_000;
 const watchMicros = 1_000_000;
@@ -175,7 +173,7 @@ export class World {
       wasFlawlessSince: (sinceMicros) => this.#wasFlawlessSince(sinceMicros),
     });
     this.findings = new FindingChecker({ book, trace });
-    this.late = this.#makeLateChecker();
+    this.late = new LateChecker({ profile, nowMicros: () => scheduler.nowMicros });
     this.groups = this.#makeGroups();
     this.network = new Network({
       scheduler,
@@ -288,13 +286,6 @@ export class World {
         for (const peer of this.nodes) this.network.reset(peer.nodeId, nodeId);
       });
     }
-  }
-
-  #makeLateChecker(): LateChecker {
-    const { profile, scheduler } = this;
-    const { upgradeAtMs } = profile;
-    const sinceMicros = upgradeAtMs === 0 ? 0 : 1_000 * (upgradeAtMs + upgradeMsMax);
-    return new LateChecker({ profile, sinceMicros, nowMicros: () => scheduler.nowMicros });
   }
 
   #makeGroups(): readonly GroupChecker[] {

@@ -16,7 +16,7 @@ const clusters = samples.filter(
 /** ca9a0cd4 has another handshake, so its nodes and this build can't tell each other why. */
 const refusedClusters = samples.filter(
   ({ release, nodeCount, signal }) =>
-    !['ca9a0cd4', '70d69a75', '19817d46', lastRelease].includes(release) &&
+    !['ca9a0cd4', '19817d46', lastRelease].includes(release) &&
     nodeCount === 3 &&
     signal === 'SIGKILL',
 );
@@ -55,7 +55,7 @@ test.for(refusedClusters)(
     site.useBuild(repositoryFolder());
     await site.group.end(2, 'SIGTERM');
     await site.start(2);
-    const advice = 'Upgrade all nodes to 0.4.0 first, or stop all nodes once';
+    const advice = 'Upgrade all nodes to 0.5.0 first, or stop all nodes once';
     await expect.poll(() => site.group.server(2).output).toContain(advice);
     await site.endAll('SIGTERM');
     await open(stored);

@@ -160,12 +160,13 @@ describe('a handshake', () => {
     ['0.2.0', acceptor, { oldest: 10, current: 12 }],
     ['0.3.0', dialler, { oldest: 12, current: 13 }],
     ['0.3.0', acceptor, { oldest: 13, current: 13 }],
+    ['0.4.0', dialler, { oldest: 12, current: 14 }],
   ])('tells how to upgrade a node of %s', (_, old, protocolVersions) => {
     const options = (side: unknown) =>
       side === old ? { hello: () => helloOf(1, { protocolVersions }) } : {};
     const { dialled, accepted } = converse(dialler(options(dialler)), acceptor(options(acceptor)));
     const text = expect.stringMatching(
-      /^[^;]+; [^;]+ to 0\.4\.0 first, or stop all nodes[^;]+;[^;]+$/,
+      /^[^;]+; [^;]+ to 0\.5\.0 first, or stop all nodes[^;]+;[^;]+$/,
     );
     expect([dialled, accepted]).toMatchObject([{ refusal: { text } }, { refusal: { text } }]);
   });
