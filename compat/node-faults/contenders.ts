@@ -1,6 +1,6 @@
 import { setTimeout as delay } from 'node:timers/promises';
-import type { Prng } from '../../src/base/prng.ts';
 import type { Connection } from '../../test/harness/connection.ts';
+import type { Prng } from '../../test/harness/prng.ts';
 import { buildGoDriver, goClient } from '../go/go-client.ts';
 import { buildJavaDriver, javaClient } from '../java/java-client.ts';
 import type { LockClient, LockMode, LockSession } from '../lock-client.ts';

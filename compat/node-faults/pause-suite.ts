@@ -1,8 +1,8 @@
 import { setTimeout as delay } from 'node:timers/promises';
 import { afterAll, beforeAll, expect, onTestFinished, test } from 'vitest';
-import { Prng } from '../../src/base/prng.ts';
 import { Connection } from '../../test/harness/connection.ts';
 import { NodeGroup } from '../../test/harness/node-group.ts';
+import { Prng } from '../../test/harness/prng.ts';
 import { lacks } from '../../test/harness/requirements.ts';
 import { type ServerProcess, startServer } from '../../test/harness/server-process.ts';
 import { countUnreadConnections } from '../../test/harness/socket-owner.ts';

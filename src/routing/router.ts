@@ -23,7 +23,6 @@ import {
 import { Request } from '../execution/request.ts';
 import { RequestReceiver } from '../execution/request-receiver.ts';
 import { ScriptGate } from '../execution/script-gate.ts';
-import type { WaitingRequest } from '../execution/wait-queue.ts';
 import { type CommandWork, copyOfCaller, NOT_REPORTED } from '../execution/work.ts';
 import { cancellableIdOf, sessionIdOf } from '../keyspace/grant.ts';
 import { WaitClock } from '../partition/log-clock.ts';
@@ -74,11 +73,11 @@ const LAGS = ownError('unavailable', 'CLUSTERDOWN this node has not caught up wi
  * of its partition. A single node is a cluster of one and takes the same path.
  */
 export class Router {
+  readonly partitions: PartitionMap;
   readonly waits: ClientWaits;
   readonly pool: SharePool = { pipeliningCount: 0 };
   readonly #options: RouterOptions;
   readonly #cluster: PeerPort;
-  readonly #partitions: PartitionMap;
   readonly #execution: Execution;
   readonly #gate: ScriptGate;
   /** By partition. */
@@ -110,7 +109,7 @@ export class Router {
     const sending = { ...parts, pauses: this.#pauses, routes, ids: { last: 0 } };
     this.#options = options;
     this.#cluster = cluster;
-    this.#partitions = partitions;
+    this.partitions = partitions;
     this.#execution = execution;
     this.#gate = gate;
     this.#queues = partitions.all.map((context) => new ForwardQueue(context, sending));
@@ -135,7 +134,7 @@ export class Router {
     switch (command.runs) {
       case 'keys':
       case 'channel': {
-        const context = this.#partitions.findFor(command, args);
+        const context = this.partitions.findFor(command, args);
         if (context === undefined) return Request.answered(CROSSSLOT);
         if (command.runs === 'channel') return this.#publish(context, client, command, args);
         const waitMs = command.wait?.msMaxOf(args);
@@ -149,21 +148,21 @@ export class Router {
       }
       case 'every': {
         const work = workOf(session, args);
-        const parts = this.#partitions.data.map(
+        const parts = this.partitions.data.map(
           (each) => [each, new Request(work, command)] as const,
         );
         return this.#submitAll(share, parts, command.merge);
       }
       case 'cursor': {
         // SCAN visits the partitions one after another. The cursor identifies the next one.
-        const count = this.#partitions.data.length;
+        const count = this.partitions.data.length;
         const { partition, args: own } = cursorPartition(args, count);
         const request = new Request(workOf(session, own), command);
         request.addStep((reply, next) => next(cursorReply(reply, partition, count)));
-        return this.#submit(this.#partitions.get(partition + 1), request, share);
+        return this.#submit(this.partitions.get(partition + 1), request, share);
       }
       case 'meta': {
-        const { meta } = this.#partitions;
+        const { meta } = this.partitions;
         const prepared = prepareArguments(command, sessionContextOf(meta, session), args);
         if ('kind' in prepared) return Request.answered(prepared);
         const request = new Request(workOf(session, prepared), command);
@@ -178,7 +177,7 @@ export class Router {
   /** Whether a command may be dispatched while an earlier one of its session may be parked. */
   mayFollowWait(share: Share, { command, args }: QueuedCommand): boolean {
     if (command.runs !== 'keys' || command.wait?.msMaxOf(args) === undefined) return false;
-    const context = this.#partitions.findFor(command, args);
+    const context = this.partitions.findFor(command, args);
     if (context === undefined || isSessionLock(command, args)) return false;
     return share.chains[context.partition.id]?.last?.isOpenWait === true;
   }
@@ -190,7 +189,7 @@ export class Router {
     for (const { command, args } of queue) {
       if (command.runs === 'keys') keys.push(...(keysOf(command, args) ?? []));
     }
-    const context = this.#partitions.findForKeys(keys);
+    const context = this.partitions.findForKeys(keys);
     if (context === undefined) {
       this.unwatch(client);
       return Request.answered(CROSSSLOT);
@@ -221,7 +220,7 @@ export class Router {
     const watchId = watchedKeys[0]?.watchId ?? this.#lastWatchId;
     const byPartition = new Map<PartitionContext, WatchedKey[]>();
     for (const key of keys) {
-      const context = this.#partitions.findForKeys([key]);
+      const context = this.partitions.findForKeys([key]);
       if (context === undefined || known.has(key)) continue;
       known.add(key);
       const watched = { db, key, watchId };
@@ -247,7 +246,7 @@ export class Router {
   unwatch({ session, share }: Client): void {
     if (session.watchedKeys.length === 0) return;
     const contexts = new Set(
-      session.watchedKeys.map(({ key }) => this.#partitions.findForKeys([key])),
+      session.watchedKeys.map(({ key }) => this.partitions.findForKeys([key])),
     );
     const watchId = session.watchedKeys[0]?.watchId ?? 0;
     session.watchedKeys.length = 0;
@@ -281,7 +280,7 @@ export class Router {
 
   /** Runs a command of the node itself on the leader of partition 0. */
   askMeta(args: readonly ByteString[], complete: (reply: Reply) => void): void {
-    this.#ask(this.#partitions.meta, args, complete);
+    this.#ask(this.partitions.meta, args, complete);
   }
 
   /**
@@ -292,7 +291,7 @@ export class Router {
    * @param done called with the error if there is no leader, or if the replica lags too far behind
    */
   catchUp(partition: number, done: (failure?: ErrorReply) => void): void {
-    const context = this.#partitions.get(partition);
+    const context = this.partitions.get(partition);
     const request = new Request({ kind: 'read-index' }).onDone((reply) => {
       if (reply.kind === 'error') return done(reply);
       const index = reply.kind === 'integer' ? Number(reply.value) : Number.POSITIVE_INFINITY;
@@ -319,7 +318,7 @@ export class Router {
   /** Called when the link to a node breaks. Requests and replies in flight may be lost. */
   linkDown(nodeId: number): void {
     this.#receiver.linkDown(nodeId);
-    this.#partitions.noteFailover();
+    this.partitions.noteFailover();
     this.#noteGap(nodeId, Number.POSITIVE_INFINITY);
   }
 
@@ -334,14 +333,9 @@ export class Router {
     this.#rollAnswers.pump();
   }
 
-  /** Returns the requests that wait for keys of a partition, in no particular order. */
-  waitingIn(partition: number): readonly WaitingRequest[] {
-    return this.#partitions.get(partition).queue.all;
-  }
-
   /** The number of requests that wait for keys of partitions led here, and the longest wait. */
   get waiting(): PartitionContext['waiting'] {
-    const all = this.#partitions.data.map(({ waiting }) => waiting);
+    const all = this.partitions.data.map(({ waiting }) => waiting);
     return {
       count: all.reduce((sum, { count }) => sum + count, 0),
       longestMs: Math.max(...all.map(({ longestMs }) => longestMs)),
@@ -383,7 +377,7 @@ export class Router {
     this.#pauses.noteStall(Math.max(...this.#queues.map(({ stalledMs }) => stalledMs)), nowMs);
     this.#receiver.tick();
     this.#execution.tick();
-    this.#partitions.tick();
+    this.partitions.tick();
   }
 
   #ask(
@@ -400,7 +394,7 @@ export class Router {
   #submit(context: PartitionContext, request: Request, share: Share | undefined): Request {
     const queue = this.#queueOf(context);
     // If this node also leads partition 0, running the request stores its scripts.
-    if (!this.#partitions.meta.partition.ready || !queue.mayRunAtOnce(share)) {
+    if (!this.partitions.meta.partition.ready || !queue.mayRunAtOnce(share)) {
       this.#gate.loadUnknownScripts(request);
     }
     queue.submit(request, share);
@@ -463,7 +457,7 @@ export class Router {
    */
   #delayUntilCaughtUp(request: Request): void {
     request.addStep((reply, next) => {
-      if (reply.kind === 'error' || this.#partitions.meta.partition.ready) next(reply);
+      if (reply.kind === 'error' || this.partitions.meta.partition.ready) next(reply);
       else this.catchUp(0, () => next(reply));
     });
   }

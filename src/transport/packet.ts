@@ -1,4 +1,4 @@
-import { ByteReader, ByteWriter } from '../base/byte-codec.ts';
+import { ByteReader, type ByteWriter } from '../base/byte-codec.ts';
 import { assertNever, FencepostError } from '../base/errors.ts';
 import type { AppendEntries, Message } from '../raft/message.ts';
 import {
@@ -208,26 +208,7 @@ function kindsOf(table: typeof codes): [number, Message['kind']][] {
   return Object.entries(table).map(([kind, code]) => [code, kind as Message['kind']]);
 }
 
-/** Encodes a single message. */
-export function encodeMessage(message: Message): Buffer {
-  const writer = new ByteWriter();
-  writeMessage(writer, message);
-  return writer.take();
-}
-
-/**
- * Decodes a message that `encodeMessage` encoded.
- *
- * @throws FencepostError `DATA_DAMAGED` or `PEER_PROTOCOL`
- */
-export function decodeMessage(bytes: Buffer): Message {
-  const reader = new ByteReader(bytes);
-  const message = readMessage(reader);
-  if (!reader.done) throw new FencepostError('PEER_PROTOCOL', 'unexpected bytes after a message');
-  return message;
-}
-
-function writeMessage(writer: ByteWriter, message: Message): void {
+export function writeMessage(writer: ByteWriter, message: Message): void {
   const isEarly = message.kind === 'append-entries' && message.isEarly;
   writer.u8(isEarly ? earlyAppendCode : codes[message.kind]);
   writer.varint(message.term);
@@ -270,7 +251,7 @@ function writeMessage(writer: ByteWriter, message: Message): void {
 }
 
 /** @throws FencepostError `DATA_DAMAGED` or `PEER_PROTOCOL` */
-function readMessage(reader: ByteReader): Message {
+export function readMessage(reader: ByteReader): Message {
   const code = reader.u8();
   if (code === earlyAppendCode)
     return { ...readAppend(reader, termOf(reader.varint())), isEarly: true };

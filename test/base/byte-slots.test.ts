@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest';
 import { ByteSlots, offsetOf } from '../../src/base/byte-slots.ts';
-import { Prng } from '../../src/base/prng.ts';
+import { Prng } from '../harness/prng.ts';
 import { seedOf } from '../seed.ts';
 
 interface Slot {

@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest';
 import { ChurnMap } from '../../src/base/churn-map.ts';
-import { Prng } from '../../src/base/prng.ts';
+import { Prng } from '../harness/prng.ts';
 import { seedOf } from '../seed.ts';
 
 test('a ChurnMap behaves like a Map', () => {

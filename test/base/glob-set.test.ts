@@ -2,7 +2,7 @@ import { expect, onTestFinished, test, vi } from 'vitest';
 import { Glob } from '../../src/base/glob.ts';
 import { GlobSet } from '../../src/base/glob-set.ts';
 import { limits } from '../../src/base/limits.ts';
-import { Prng } from '../../src/base/prng.ts';
+import { Prng } from '../harness/prng.ts';
 
 const { globSetBytesMax } = limits;
 

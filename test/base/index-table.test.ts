@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest';
 import { IndexTable } from '../../src/base/index-table.ts';
-import { Prng } from '../../src/base/prng.ts';
+import { Prng } from '../harness/prng.ts';
 import { seedOf } from '../seed.ts';
 
 test('a table with room knows the exact index of each hash, and 0 for others', () => {

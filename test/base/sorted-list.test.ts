@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest';
-import { Prng } from '../../src/base/prng.ts';
 import { SortedList } from '../../src/base/sorted-list.ts';
+import { Prng } from '../harness/prng.ts';
 import { seedOf } from '../seed.ts';
 
 test('a sorted list has the same items as a set after random changes, in order', () => {

@@ -1,9 +1,9 @@
 import { mkdir } from 'node:fs/promises';
 import { join } from 'node:path';
-import { Prng } from '../../src/base/prng.ts';
 import { TestAuthority } from '../harness/certificates.ts';
 import { findFreePort } from '../harness/free-port.ts';
 import { NodeGroup } from '../harness/node-group.ts';
+import { Prng } from '../harness/prng.ts';
 import { median } from '../harness/statistics.ts';
 import { readMetric, type TargetGroup } from './cluster-target.ts';
 import { cpuMsOfAll } from './contender.ts';

@@ -1,10 +1,10 @@
 import { randomUUID } from 'node:crypto';
-import { Prng } from '../../src/base/prng.ts';
 import { Connection } from '../harness/connection.ts';
 import { elapse, monotonicMs } from '../harness/elapse.ts';
 import { eventually } from '../harness/eventually.ts';
 import { findingsIn, type ReportedFinding } from '../harness/findings.ts';
 import { NodeGroup } from '../harness/node-group.ts';
+import { Prng } from '../harness/prng.ts';
 import { startServer } from '../harness/server-process.ts';
 
 /*

@@ -1,7 +1,7 @@
 import { messageOf } from '../../src/base/errors.ts';
-import type { Prng } from '../../src/base/prng.ts';
 import type { HistoryEvent } from '../checker/history.ts';
 import { elapse, monotonicMs } from '../harness/elapse.ts';
+import type { Prng } from '../harness/prng.ts';
 import { Checker } from './checker.ts';
 import type { Cluster } from './cluster.ts';
 import { type Disturbance, lateBetween } from './disturbance.ts';

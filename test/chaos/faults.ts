@@ -1,5 +1,5 @@
-import type { Prng } from '../../src/base/prng.ts';
 import { allDirections, type Direction, directionsBetween } from '../harness/network.ts';
+import type { Prng } from '../harness/prng.ts';
 import type { Capabilities } from './abilities.ts';
 import type { Cluster } from './cluster.ts';
 import { leak, slowDns } from './partial-faults.ts';

@@ -1,4 +1,4 @@
-import type { Prng } from '../../src/base/prng.ts';
+import type { Prng } from '../harness/prng.ts';
 
 /** Number of keys that all lanes compete for at the same time. */
 const contendedCount = 12;

@@ -1,9 +1,9 @@
 import { messageOf } from '../../src/base/errors.ts';
-import type { Prng } from '../../src/base/prng.ts';
 import type { HistoryEvent, Operation } from '../checker/history.ts';
 import { Connection, NoReply, type ServerAddress } from '../harness/connection.ts';
 import { elapse, monotonicMs } from '../harness/elapse.ts';
 import { type CommandSet, commandOf, outcomeOf, recordHolder } from '../harness/lease-commands.ts';
+import type { Prng } from '../harness/prng.ts';
 import type { KeyPool } from './key-pool.ts';
 
 export interface NodeAddress extends ServerAddress {

@@ -1,6 +1,6 @@
-import { Prng } from '../../src/base/prng.ts';
 import { LinkProxy, type LinkProxyOptions, type OpenDirections } from '../harness/link-proxy.ts';
 import type { LinkDelay } from '../harness/network.ts';
+import { Prng } from '../harness/prng.ts';
 
 /*
  * Runs a proxy in the network namespace of its node. It identifies connecting nodes by their

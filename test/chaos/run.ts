@@ -1,4 +1,4 @@
-import { Prng } from '../../src/base/prng.ts';
+import { Prng } from '../harness/prng.ts';
 import { findFailure, lacks } from '../harness/requirements.ts';
 import { type Capabilities, findAbilities } from './abilities.ts';
 import { Campaign, type CampaignOptions } from './campaign.ts';

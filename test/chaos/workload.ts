@@ -1,7 +1,7 @@
-import type { Prng } from '../../src/base/prng.ts';
 import type { HistoryEvent } from '../checker/history.ts';
 import { Connection, type ServerAddress } from '../harness/connection.ts';
 import { perform } from '../harness/lease-commands.ts';
+import type { Prng } from '../harness/prng.ts';
 import { KeyPool } from './key-pool.ts';
 import { Lane, type LaneHabits, type NodeAddress } from './lane.ts';
 

@@ -1,9 +1,9 @@
 import { execFileSync } from 'node:child_process';
 import { afterAll, afterEach, beforeAll, beforeEach, expect, test } from 'vitest';
-import { Prng } from '../../src/base/prng.ts';
 import { FencepostClient } from '../../src/index.ts';
 import { untilInTime } from '../harness/in-time.ts';
 import { LinkProxy } from '../harness/link-proxy.ts';
+import { Prng } from '../harness/prng.ts';
 import { fencepostCommand, productEnvironment } from '../harness/product.ts';
 import { expectRealTimeBelow } from '../harness/real-time.ts';
 import { type ServerProcess, startServer } from '../harness/server-process.ts';

@@ -2,10 +2,10 @@ import { mkdirSync, mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { afterAll, expect, test } from 'vitest';
-import { Prng } from '../../src/base/prng.ts';
 import { protocolVersions } from '../../src/base/versions.ts';
 import { Bootstrap, deleteFounding, type Entry } from '../../src/cluster/bootstrap.ts';
 import type { PeerHello } from '../../src/transport/handshake.ts';
+import { Prng } from '../harness/prng.ts';
 import { seedOf } from '../seed.ts';
 
 const peers = new Map([1, 2, 3].map((nodeId) => [nodeId, `host${nodeId}:1`]));

@@ -1,7 +1,6 @@
 import { mkdirSync, rmSync } from 'node:fs';
 import path from 'node:path';
 import { describe, expect, test } from 'vitest';
-import { Prng } from '../../src/base/prng.ts';
 import { protocolVersions } from '../../src/base/versions.ts';
 import {
   Bootstrap,
@@ -13,6 +12,7 @@ import {
   storeFounding,
 } from '../../src/cluster/bootstrap.ts';
 import type { PeerHello } from '../../src/transport/handshake.ts';
+import { Prng } from '../harness/prng.ts';
 import { FailingDisk } from '../store/failing-disk.ts';
 import { temporaryFolder } from '../store/temporary-folder.ts';
 

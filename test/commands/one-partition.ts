@@ -1,6 +1,5 @@
 import type { ByteString } from '../../src/base/byte-string.ts';
 import type { TimeLimit } from '../../src/base/meter.ts';
-import { Prng } from '../../src/base/prng.ts';
 import {
   type Command,
   type CommandTable,
@@ -21,6 +20,7 @@ import { Users } from '../../src/commands/users/users.ts';
 import { CommittedState } from '../../src/keyspace/committed-state.ts';
 import { Keyspace } from '../../src/keyspace/keyspace.ts';
 import { error, OK, type Reply } from '../../src/resp/reply.ts';
+import { Prng } from '../harness/prng.ts';
 import { sha1Hex, sha256Hex } from '../harness/request.ts';
 import { timeLimitOf } from '../time-limit.ts';
 import { CommandLog } from './command-log.ts';

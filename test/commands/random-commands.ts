@@ -1,5 +1,5 @@
 import type { ByteString } from '../../src/base/byte-string.ts';
-import type { Prng } from '../../src/base/prng.ts';
+import type { Prng } from '../harness/prng.ts';
 
 /** The random commands use only these few keys, so that they affect each other. */
 export const randomKeys: readonly ByteString[] = ['a', 'b', 'lock:1', '', '\x00\xff\r\n"', 'KEY'];

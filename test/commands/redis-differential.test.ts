@@ -1,8 +1,8 @@
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 import type { ByteString } from '../../src/base/byte-string.ts';
-import { Prng } from '../../src/base/prng.ts';
 import { encodeReply } from '../../src/resp/reply.ts';
 import { Connection } from '../harness/connection.ts';
+import { Prng } from '../harness/prng.ts';
 import { replyEnd, sortedItems } from '../harness/replies.ts';
 import { lacks } from '../harness/requirements.ts';
 import { type ServerProcess, startServer } from '../harness/server-process.ts';

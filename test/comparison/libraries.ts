@@ -1,4 +1,4 @@
-import type { Prng } from '../../src/base/prng.ts';
+import type { Prng } from '../harness/prng.ts';
 import { type Checker, isSuccess, type Round } from './checker.ts';
 import type { Intent, Owner } from './model.ts';
 import type { Address, PoolOptions } from './network.ts';

@@ -1,6 +1,6 @@
 import { createRequire } from 'node:module';
 import { join } from 'node:path';
-import type { Prng } from '../../src/base/prng.ts';
+import type { Prng } from '../harness/prng.ts';
 import { repositoryFolder } from '../harness/product.ts';
 
 /** Symfony adds this member to the sorted set of a write lock. */

@@ -1,5 +1,5 @@
 import { setImmediate } from 'node:timers';
-import { Prng } from '../../src/base/prng.ts';
+import { Prng } from '../harness/prng.ts';
 
 /** The virtual time, the random numbers and the trace of one run. */
 export class Timeline {

@@ -1,5 +1,5 @@
 import { describe, expect, test } from 'vitest';
-import { Prng } from '../../src/base/prng.ts';
+import { Prng } from '../harness/prng.ts';
 import { Clinic, type Patient } from './clinic.ts';
 
 /*

@@ -1,7 +1,7 @@
 import { afterEach, describe, expect, test, vi } from 'vitest';
-import { Prng } from '../../src/base/prng.ts';
 import { lockCommands } from '../../src/commands/locks/locks.ts';
 import { Collection } from '../../src/keyspace/collections/collection.ts';
+import { Prng } from '../harness/prng.ts';
 import { type Answer, plainReply } from '../harness/small-client.ts';
 import { SmallCluster } from '../harness/small-cluster.ts';
 import { seedOf } from '../seed.ts';

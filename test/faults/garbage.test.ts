@@ -1,8 +1,8 @@
 import { readFile } from 'node:fs/promises';
 import { connect } from 'node:net';
 import { afterAll, beforeAll, expect, test } from 'vitest';
-import { Prng } from '../../src/base/prng.ts';
 import { Connection } from '../harness/connection.ts';
+import { Prng } from '../harness/prng.ts';
 import { requestOf } from '../harness/request.ts';
 import { type ServerProcess, startServer } from '../harness/server-process.ts';
 import { numberFromEnvironment, seedOf } from '../seed.ts';

@@ -2,10 +2,10 @@ import { cp, mkdtemp, rm } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { afterAll, beforeAll, expect, test } from 'vitest';
-import { Prng } from '../../src/base/prng.ts';
 import { readKeys, startLoadOn } from '../chaos/workload.ts';
 import { HistoryChecker } from '../checker/history-checker.ts';
 import { elapse } from '../harness/elapse.ts';
+import { Prng } from '../harness/prng.ts';
 import { startServer } from '../harness/server-process.ts';
 import { numberFromEnvironment, seedOf } from '../seed.ts';
 

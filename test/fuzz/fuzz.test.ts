@@ -2,7 +2,7 @@ import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { afterAll, expect, test } from 'vitest';
-import { Prng } from '../../src/base/prng.ts';
+import { Prng } from '../harness/prng.ts';
 import { seedOf } from '../seed.ts';
 import { fuzz } from './fuzz.ts';
 import { targets } from './targets.ts';

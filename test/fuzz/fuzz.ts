@@ -1,4 +1,4 @@
-import { Prng } from '../../src/base/prng.ts';
+import { Prng } from '../harness/prng.ts';
 import { mutate } from './mutate.ts';
 import type { Target } from './targets.ts';
 

@@ -3,7 +3,7 @@ import { mkdtemp, rm } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { parseArgs } from 'node:util';
-import { Prng } from '../../src/base/prng.ts';
+import { Prng } from '../harness/prng.ts';
 import { runProgram } from '../harness/program.ts';
 import { fuzz } from './fuzz.ts';
 import { targets } from './targets.ts';

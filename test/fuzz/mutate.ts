@@ -1,5 +1,5 @@
 import type { ByteString } from '../../src/base/byte-string.ts';
-import type { Prng } from '../../src/base/prng.ts';
+import type { Prng } from '../harness/prng.ts';
 
 const numbers = ['0', '-1', '255', '65536', '2147483648', '9007199254740993', '1e308', '0x7f'];
 

@@ -1,8 +1,8 @@
 import { connect, createServer, type Server, type Socket } from 'node:net';
 import { afterEach, beforeEach, expect, test } from 'vitest';
-import { Prng } from '../../src/base/prng.ts';
 import { monotonicMs } from './elapse.ts';
 import { LinkProxy } from './link-proxy.ts';
+import { Prng } from './prng.ts';
 import { findCaller } from './socket-owner.ts';
 
 const host = '127.0.0.1';

@@ -1,6 +1,6 @@
 import { connect, createServer, type Server, type Socket } from 'node:net';
-import type { Prng } from '../../src/base/prng.ts';
 import type { LinkDelay } from './network.ts';
+import type { Prng } from './prng.ts';
 
 export interface LinkProxyOptions {
   readonly nodeId: number;

@@ -1,4 +1,3 @@
-import { Prng } from '../../src/base/prng.ts';
 import { reservePorts } from './free-port.ts';
 import { LinkProxy, type OpenDirections } from './link-proxy.ts';
 import type {
@@ -8,6 +7,7 @@ import type {
   NetworkOptions,
   NetworkPlace,
 } from './network.ts';
+import { Prng } from './prng.ts';
 import { findCaller } from './socket-owner.ts';
 
 /** The proxies need `/proc` and a second loopback address. */

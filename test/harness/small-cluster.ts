@@ -1,10 +1,10 @@
 import { assert } from '../../src/base/errors.ts';
 import { limits } from '../../src/base/limits.ts';
-import { Prng } from '../../src/base/prng.ts';
 import { timing } from '../../src/base/timing.ts';
 import { protocolVersions } from '../../src/base/versions.ts';
 import type { Message } from '../../src/raft/message.ts';
 import { replicaOf } from '../../src/raft/types.ts';
+import { Prng } from './prng.ts';
 import type { Client } from './small-client.ts';
 import { SmallNode, type SmallNodeOptions } from './small-node.ts';
 

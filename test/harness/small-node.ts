@@ -1,6 +1,5 @@
 import { pino } from 'pino';
 import { assert } from '../../src/base/errors.ts';
-import { Prng } from '../../src/base/prng.ts';
 import { timing } from '../../src/base/timing.ts';
 import { type CommandTable, createCommandTable } from '../../src/commands/command.ts';
 import type { ServerPort } from '../../src/commands/context.ts';
@@ -27,6 +26,7 @@ import { CommandLog } from '../commands/command-log.ts';
 import { loopBy, StillClock } from '../scheduler/turn-clock.ts';
 import { timeLimitOf } from '../time-limit.ts';
 import { CheckPhases } from './check-phases.ts';
+import { Prng } from './prng.ts';
 import { Client } from './small-client.ts';
 import type { Packet, SmallCluster } from './small-cluster.ts';
 

@@ -1,8 +1,8 @@
 import { expect, test } from 'vitest';
-import { Prng } from '../../src/base/prng.ts';
 import { ExpiryQueue } from '../../src/keyspace/expiry-queue.ts';
 import { type Lease, leaseOf, tokenOf } from '../../src/keyspace/lease.ts';
 import { LeaseRows, NO_ROW } from '../../src/keyspace/lease-rows.ts';
+import { Prng } from '../harness/prng.ts';
 import { seedOf } from '../seed.ts';
 
 const leaseUntil = (serverExpiresAtMs: number): Lease => {

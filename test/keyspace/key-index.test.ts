@@ -1,8 +1,8 @@
 import { expect, test } from 'vitest';
-import { Prng } from '../../src/base/prng.ts';
 import { hashKey, KeyIndex } from '../../src/keyspace/key-index.ts';
 import { leaseOf, NEVER, tokenOf } from '../../src/keyspace/lease.ts';
 import { LeaseRows, NO_ROW } from '../../src/keyspace/lease-rows.ts';
+import { Prng } from '../harness/prng.ts';
 import { seedOf } from '../seed.ts';
 
 const lease = (key: string) =>

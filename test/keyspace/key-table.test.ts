@@ -1,7 +1,7 @@
 import { expect, test } from 'vitest';
-import { Prng } from '../../src/base/prng.ts';
 import { hashKey } from '../../src/keyspace/key-index.ts';
 import { KeyTable } from '../../src/keyspace/key-table.ts';
+import { Prng } from '../harness/prng.ts';
 import { seedOf } from '../seed.ts';
 
 test.each([

@@ -1,10 +1,10 @@
 import fc from 'fast-check';
 import { expect, test } from 'vitest';
 import { limits } from '../../src/base/limits.ts';
-import { Prng } from '../../src/base/prng.ts';
 import { packedGrantOf } from '../../src/keyspace/grant.ts';
 import { type Lease, leaseOf, NEVER, tokenOf, valueTypes } from '../../src/keyspace/lease.ts';
 import { LeaseRows, NO_ROW } from '../../src/keyspace/lease-rows.ts';
+import { Prng } from '../harness/prng.ts';
 import { seedOf } from '../seed.ts';
 
 const seed = seedOf();

@@ -1,5 +1,4 @@
 import { expect, test } from 'vitest';
-import { Prng } from '../../src/base/prng.ts';
 import { fingerprintVersion } from '../../src/base/versions.ts';
 import { CommittedState } from '../../src/keyspace/committed-state.ts';
 import { PendingDigest, StateHash } from '../../src/keyspace/digest.ts';
@@ -7,6 +6,7 @@ import { decodeEffects, encodeEffects } from '../../src/keyspace/effect.ts';
 import { packedGrantOf } from '../../src/keyspace/grant.ts';
 import { Keyspace } from '../../src/keyspace/keyspace.ts';
 import { leaseOf, tokenOf } from '../../src/keyspace/lease.ts';
+import { Prng } from '../harness/prng.ts';
 
 const lease = leaseOf({
   db: 1,

@@ -19,7 +19,7 @@ export function openCatcher(options: CatcherOptions): Promise<RunSeed> {
 async function openSimulator({ catcher, nodes, needs = [] }: CatcherOptions): Promise<RunSeed> {
   const { runSeed } = await import('../sim/run.ts');
   const { drawProfile } = await import('../sim/profile.ts');
-  const { Prng } = await import('../../src/base/prng.ts');
+  const { Prng } = await import('../harness/prng.ts');
   const options = {
     nodeCount: nodes,
     isRedlock: catcher === 'redlock',

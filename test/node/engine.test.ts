@@ -1,7 +1,6 @@
 import { expect, test } from 'vitest';
 import { assert } from '../../src/base/errors.ts';
 import { limits } from '../../src/base/limits.ts';
-import { Prng } from '../../src/base/prng.ts';
 import { timing } from '../../src/base/timing.ts';
 import { isStalled } from '../../src/cluster/health-report.ts';
 import { CommittedState } from '../../src/keyspace/committed-state.ts';
@@ -20,6 +19,7 @@ import {
   termOf,
 } from '../../src/raft/types.ts';
 import type { RaftPacket } from '../../src/transport/packet.ts';
+import { Prng } from '../harness/prng.ts';
 import { TestWaiter } from '../partition/test-waiter.ts';
 
 const self = replicaOf(1, 1);

@@ -1,8 +1,8 @@
 import fs from 'node:fs';
 import { join } from 'node:path';
-import type { Prng } from '../../src/base/prng.ts';
 import { askOnce } from '../harness/connection.ts';
 import { elapse } from '../harness/elapse.ts';
+import type { Prng } from '../harness/prng.ts';
 import { restoreChangedFiles } from './changed-files.ts';
 import { type AccidentKind, accidentKinds, clockFaultKinds } from './faults.ts';
 import { findClusterId, type Machine, markAgeMsMax, siteCount, type World } from './machines.ts';

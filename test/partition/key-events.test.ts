@@ -1,5 +1,4 @@
 import { describe, expect, test } from 'vitest';
-import { Prng } from '../../src/base/prng.ts';
 import { CommittedState } from '../../src/keyspace/committed-state.ts';
 import { decodeEffects } from '../../src/keyspace/effect.ts';
 import { Keyspace } from '../../src/keyspace/keyspace.ts';
@@ -9,6 +8,7 @@ import { Partition } from '../../src/partition/partition.ts';
 import { Raft } from '../../src/raft/raft.ts';
 import { type Entry, indexOf, NO_REPLICA, replicaIdOf, termOf } from '../../src/raft/types.ts';
 import { callerWith } from '../caller.ts';
+import { Prng } from '../harness/prng.ts';
 import { putElements } from '../keyspace/collections/put-elements.ts';
 
 const [leaderId, followerId] = [1, 2].map(replicaIdOf) as [ReplicaId, ReplicaId];

@@ -1,6 +1,5 @@
 import { expect, test } from 'vitest';
 import { AssertionError, FencepostError } from '../../src/base/errors.ts';
-import { Prng } from '../../src/base/prng.ts';
 import { encodeConfiguration } from '../../src/raft/configuration.ts';
 import type { Message } from '../../src/raft/message.ts';
 import type { SnapshotOffer } from '../../src/raft/snapshot.ts';
@@ -11,6 +10,7 @@ import {
   replicaIdOf,
   termOf,
 } from '../../src/raft/types.ts';
+import { Prng } from '../harness/prng.ts';
 import { seedOf } from '../seed.ts';
 import { Driver, entryOf } from './replica-driver.ts';
 

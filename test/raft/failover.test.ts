@@ -1,6 +1,6 @@
 import { describe, expect, test } from 'vitest';
-import { Prng } from '../../src/base/prng.ts';
 import { timing } from '../../src/base/timing.ts';
+import { Prng } from '../harness/prng.ts';
 import { Cluster, type ClusterOptions, type Node } from '../sim/core/cluster.ts';
 
 const { tickMs, electionTimeoutTicks, heartbeatTicks } = timing;

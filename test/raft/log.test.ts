@@ -1,7 +1,7 @@
 import { expect, test } from 'vitest';
-import { Prng } from '../../src/base/prng.ts';
 import { RaftLog } from '../../src/raft/log.ts';
 import { bytesOfEntry, type Entry, indexOf, termOf } from '../../src/raft/types.ts';
+import { Prng } from '../harness/prng.ts';
 import { SmallCluster } from '../harness/small-cluster.ts';
 
 const position = (index: number) => ({ index: indexOf(index), term: termOf(1), timeMs: index });

@@ -1,6 +1,5 @@
 import { describe, expect, test } from 'vitest';
 import { FencepostError } from '../../src/base/errors.ts';
-import { Prng } from '../../src/base/prng.ts';
 import { encodeConfiguration } from '../../src/raft/configuration.ts';
 import type { Message } from '../../src/raft/message.ts';
 import { Replica } from '../../src/raft/replica.ts';
@@ -12,6 +11,7 @@ import {
   replicaIdOf,
   termOf,
 } from '../../src/raft/types.ts';
+import { Prng } from '../harness/prng.ts';
 import { Driver, entryOf } from './replica-driver.ts';
 
 /** Expects that the message is rejected as a protocol violation and changes nothing. */

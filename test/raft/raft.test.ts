@@ -1,9 +1,9 @@
 import { expect, test } from 'vitest';
 import { AssertionError } from '../../src/base/errors.ts';
-import { Prng } from '../../src/base/prng.ts';
 import { Raft } from '../../src/raft/raft.ts';
 import { emptyOutput, type RaftOptions } from '../../src/raft/replica.ts';
 import { indexOf, NO_REPLICA, replicaIdOf, termOf } from '../../src/raft/types.ts';
+import { Prng } from '../harness/prng.ts';
 import { Driver, entryOf } from './replica-driver.ts';
 
 const payload = Buffer.from('x');

@@ -1,5 +1,4 @@
 import { assert } from '../../src/base/errors.ts';
-import { Prng } from '../../src/base/prng.ts';
 import type { Message } from '../../src/raft/message.ts';
 import { Raft } from '../../src/raft/raft.ts';
 import type { ReadConfirmation, SnapshotRequest } from '../../src/raft/replica.ts';
@@ -12,6 +11,7 @@ import {
   type SnapshotMetadata,
   termOf,
 } from '../../src/raft/types.ts';
+import { Prng } from '../harness/prng.ts';
 
 /** Options of one replica whose peers and disk are simulated by the test. */
 export interface DriverOptions {

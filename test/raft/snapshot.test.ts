@@ -1,5 +1,4 @@
 import { expect, test } from 'vitest';
-import { Prng } from '../../src/base/prng.ts';
 import { encodeConfiguration } from '../../src/raft/configuration.ts';
 import { Raft } from '../../src/raft/raft.ts';
 import {
@@ -9,6 +8,7 @@ import {
   type SnapshotMetadata,
   termOf,
 } from '../../src/raft/types.ts';
+import { Prng } from '../harness/prng.ts';
 import { Driver, entryOf } from './replica-driver.ts';
 
 const payload = Buffer.from('x');

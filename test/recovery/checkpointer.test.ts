@@ -1,7 +1,6 @@
 import { afterAll, expect, onTestFinished, test } from 'vitest';
 import { AssertionError, FencepostError } from '../../src/base/errors.ts';
 import { limits } from '../../src/base/limits.ts';
-import { Prng } from '../../src/base/prng.ts';
 import { CommittedState } from '../../src/keyspace/committed-state.ts';
 import { Keyspace } from '../../src/keyspace/keyspace.ts';
 import { tokenOf } from '../../src/keyspace/lease.ts';
@@ -11,6 +10,7 @@ import { Raft } from '../../src/raft/raft.ts';
 import { indexOf, NO_REPLICA, type ReplicaId, replicaIdOf, termOf } from '../../src/raft/types.ts';
 import { Checkpointer, type CheckpointStore } from '../../src/recovery/checkpointer.ts';
 import type { Checkpoint } from '../../src/store/types.ts';
+import { Prng } from '../harness/prng.ts';
 
 const self = replicaIdOf(2 ** 20 + 1);
 

@@ -1,5 +1,5 @@
 import { limits } from '../../src/base/limits.ts';
-import { Prng } from '../../src/base/prng.ts';
+import { Prng } from '../harness/prng.ts';
 import { type Answer, type Client, plainReply } from '../harness/small-client.ts';
 import { SmallCluster, tickMs } from '../harness/small-cluster.ts';
 

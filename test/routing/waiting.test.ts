@@ -258,7 +258,7 @@ describe('KLOCK with WAIT', () => {
       if (packet.kind === 'request') cluster.node(1).router.receiveRequest(2, packet.body);
     }
     cluster.settle();
-    expect(cluster.node(1).router.waitingIn(1).length).toBe(0);
+    expect(cluster.node(1).router.partitions.get(1).queue.all.length).toBe(0);
   });
 
   test('gives the lock to all requests of an owner, because it may have lost a connection', () => {
@@ -339,9 +339,9 @@ describe('KLOCK with WAIT', () => {
     cluster.settle();
     node.clock.nextMicros = () => limits.turnMicrosMax / 20;
     me.say('FLUSHALL');
-    expect(node.router.waitingIn(1).length).toBe(100);
+    expect(node.router.partitions.get(1).queue.all.length).toBe(100);
     node.router.serveWaiters();
-    const leftCount = node.router.waitingIn(1).length;
+    const leftCount = node.router.partitions.get(1).queue.all.length;
     expect(leftCount).toBeGreaterThan(70);
     expect(leftCount).toBeLessThan(100);
     cluster.settle();
@@ -393,7 +393,7 @@ describe('KLOCK with WAIT', () => {
     node.clock.nextMicros = () => limits.turnMicrosMax / 20;
     me.say('KUNLOCK b me');
     node.router.serveWaiters();
-    expect(node.router.waitingIn(1)).toHaveLength(3_000);
+    expect(node.router.partitions.get(1).queue.all).toHaveLength(3_000);
     me.say('KUNLOCK a me');
     cluster.settle();
     expect(waiting.map(({ isDone }) => isDone)).toEqual(waiting.map((_, at) => at === 0));
@@ -450,7 +450,7 @@ describe('KLOCK with WAIT', () => {
     node.clock.nextMicros = () => limits.turnMicrosMax / 20;
     cluster.timeMs += tickMs;
     node.router.tick(cluster.timeMs);
-    expect(node.router.waitingIn(1).length).toBeGreaterThan(70);
+    expect(node.router.partitions.get(1).queue.all.length).toBeGreaterThan(70);
     cluster.settle();
     expect(waiting.map(plainReply)).toEqual(waiting.map(() => null));
   });

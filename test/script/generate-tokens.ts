@@ -1,4 +1,4 @@
-import type { Prng } from '../../src/base/prng.ts';
+import type { Prng } from '../harness/prng.ts';
 
 /**
  * Generates a script of random and often malformed tokens, to test which scripts compile and which

@@ -1,10 +1,10 @@
 import { expect, test } from 'vitest';
 import type { ByteString } from '../../src/base/byte-string.ts';
 import { assert } from '../../src/base/errors.ts';
-import { Prng } from '../../src/base/prng.ts';
 import type { Session } from '../../src/commands/connection/session.ts';
 import { get } from '../../src/commands/keys/strings.ts';
 import { encodeReply } from '../../src/resp/reply.ts';
+import { Prng } from '../harness/prng.ts';
 import { replyEnd } from '../harness/replies.ts';
 import type { Client } from '../harness/small-client.ts';
 import { SmallCluster } from '../harness/small-cluster.ts';

@@ -1,6 +1,6 @@
-import type { Prng } from '../../src/base/prng.ts';
 import type { CloseReason } from '../../src/commands/connection/session.ts';
 import type { Reply } from '../../src/resp/reply.ts';
+import type { Prng } from '../harness/prng.ts';
 import type { OnRead } from './certainty.ts';
 import type { Scheduled, Scheduler } from './scheduler.ts';
 import type { ClientPort } from './sim-client.ts';

@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest';
-import { Prng } from '../../src/base/prng.ts';
+import { Prng } from '../harness/prng.ts';
 import { Cover } from './cover.ts';
 import { drawProfile, faultKinds } from './profile.ts';
 import type { RunCounts } from './run.ts';

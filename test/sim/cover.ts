@@ -1,4 +1,4 @@
-import { Prng } from '../../src/base/prng.ts';
+import { Prng } from '../harness/prng.ts';
 import { drawProfile, type Profile, type ProfileOptions } from './profile.ts';
 import type { RunCounts, RunResult } from './run.ts';
 import { sicknessKinds } from './sick-parts.ts';

@@ -1,7 +1,7 @@
-import { Prng } from '../../src/base/prng.ts';
 import type { CommittedState } from '../../src/keyspace/committed-state.ts';
 import { grantWithId } from '../../src/keyspace/grant.ts';
 import { type Lease, leaseOf, tokenOf } from '../../src/keyspace/lease.ts';
+import { Prng } from '../harness/prng.ts';
 import { QuietCluster } from './quiet-cluster.ts';
 import { stateAt } from './sick-parts.ts';
 import type { SimNode } from './sim-node.ts';

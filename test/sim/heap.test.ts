@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest';
-import { Prng } from '../../src/base/prng.ts';
+import { Prng } from '../harness/prng.ts';
 import { seedOf } from '../seed.ts';
 import { Heap } from './heap.ts';
 

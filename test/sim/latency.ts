@@ -1,7 +1,7 @@
 import { limits } from '../../src/base/limits.ts';
-import { Prng } from '../../src/base/prng.ts';
 import { timing } from '../../src/base/timing.ts';
 import type { Reply } from '../../src/resp/reply.ts';
+import { Prng } from '../harness/prng.ts';
 import { median } from '../harness/statistics.ts';
 import { table } from '../harness/text-table.ts';
 import { drawProfile, type Profile } from './profile.ts';

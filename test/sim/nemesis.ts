@@ -1,6 +1,6 @@
-import type { Prng } from '../../src/base/prng.ts';
 import { tokenOf } from '../../src/keyspace/lease.ts';
 import type { RaftPacket } from '../../src/transport/packet.ts';
+import type { Prng } from '../harness/prng.ts';
 import type { Network } from './network.ts';
 import type { ChangeKind, Operator } from './operator.ts';
 import type { FaultKind, Profile } from './profile.ts';

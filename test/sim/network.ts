@@ -1,6 +1,6 @@
 import { limits } from '../../src/base/limits.ts';
-import type { Prng } from '../../src/base/prng.ts';
 import type { OpaquePacket } from '../../src/transport/packet.ts';
+import type { Prng } from '../harness/prng.ts';
 import type { NetworkProfile } from './profile.ts';
 import type { Scheduler } from './scheduler.ts';
 

@@ -1,4 +1,4 @@
-import type { Prng } from '../../src/base/prng.ts';
+import type { Prng } from '../harness/prng.ts';
 
 /** How KLOCK shares a lock, if the client doesn't want it for itself. */
 export type Sharing = 'SHARED' | 'LIMIT';

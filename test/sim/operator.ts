@@ -1,5 +1,5 @@
-import type { Prng } from '../../src/base/prng.ts';
 import type { Reply } from '../../src/resp/reply.ts';
+import type { Prng } from '../harness/prng.ts';
 import type { Roster } from './roster.ts';
 import type { Scheduler } from './scheduler.ts';
 import type { SimNode } from './sim-node.ts';

@@ -1,6 +1,6 @@
-import type { Prng } from '../../src/base/prng.ts';
 import { timing } from '../../src/base/timing.ts';
 import type { ConnectionLimits } from '../../src/connection/connection.ts';
+import type { Prng } from '../harness/prng.ts';
 
 /** The kinds of faults. Each run draws a subset (swarm testing, Groce et al. 2012). */
 export const faultKinds = [

@@ -1,5 +1,5 @@
-import type { Prng } from '../../src/base/prng.ts';
 import type { Reply } from '../../src/resp/reply.ts';
+import type { Prng } from '../harness/prng.ts';
 import { releaseScript } from './operation.ts';
 
 /** One job of a program. `WorkerClient` runs its steps, and passes in the reply to each request. */

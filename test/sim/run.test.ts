@@ -1,7 +1,7 @@
 import { describe, expect, test } from 'vitest';
-import { Prng } from '../../src/base/prng.ts';
 import { Transport } from '../../src/transport/transport.ts';
 import type { TransportOptions } from '../../src/transport/types.ts';
+import { Prng } from '../harness/prng.ts';
 import { seedOf } from '../seed.ts';
 import { parseOptions } from './options.ts';
 import { drawProfile, isClockSeed } from './profile.ts';

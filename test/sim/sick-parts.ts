@@ -1,8 +1,8 @@
-import type { Prng } from '../../src/base/prng.ts';
 import { timing } from '../../src/base/timing.ts';
 import { preferredLeader } from '../../src/cluster/leadership.ts';
 import { statusReply } from '../../src/commands/server/fencepost.ts';
 import { NO_REPLICA, nodeOf } from '../../src/raft/types.ts';
+import type { Prng } from '../harness/prng.ts';
 import type { SimNode } from './sim-node.ts';
 import { SteadyClient } from './steady-client.ts';
 import { check } from './violation.ts';

@@ -1,4 +1,4 @@
-import type { Prng } from '../../src/base/prng.ts';
+import type { Prng } from '../harness/prng.ts';
 import {
   drawSpelling,
   type Operation,

@@ -1,6 +1,6 @@
 import { describe, expect, test } from 'vitest';
-import { Prng } from '../../src/base/prng.ts';
 import type { Disk } from '../../src/store/platform.ts';
+import { Prng } from '../harness/prng.ts';
 import { Scheduler } from './scheduler.ts';
 import { SimDisk } from './sim-disk.ts';
 

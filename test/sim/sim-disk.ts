@@ -1,6 +1,6 @@
 import path from 'node:path';
-import type { Prng } from '../../src/base/prng.ts';
 import type { Disk } from '../../src/store/platform.ts';
+import type { Prng } from '../harness/prng.ts';
 import { ProcessDisk, systemError } from './process-disk.ts';
 import type { DiskProfile } from './profile.ts';
 

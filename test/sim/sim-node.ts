@@ -1,10 +1,10 @@
 import { FencepostError } from '../../src/base/errors.ts';
-import { Prng } from '../../src/base/prng.ts';
 import type { Partition } from '../../src/partition/partition.ts';
 import { readIdentity } from '../../src/store/identity.ts';
 import { type Append, segmentFileName } from '../../src/store/log-format.ts';
 import type { Store } from '../../src/store/store.ts';
 import type { RaftPacket } from '../../src/transport/packet.ts';
+import { Prng } from '../harness/prng.ts';
 import { dataFolder, openSimData } from './data-opening.ts';
 import type { Network } from './network.ts';
 import type { Profile } from './profile.ts';

@@ -1,6 +1,5 @@
 import type { FencepostError } from '../../src/base/errors.ts';
 import { limits } from '../../src/base/limits.ts';
-import { Prng } from '../../src/base/prng.ts';
 import { timing } from '../../src/base/timing.ts';
 import type { ClusterStart } from '../../src/cluster/cluster.ts';
 import type { Session } from '../../src/commands/connection/session.ts';
@@ -17,6 +16,7 @@ import type { OpenData } from '../../src/recovery/open-data.ts';
 import { Router } from '../../src/routing/router.ts';
 import type { Append } from '../../src/store/log-format.ts';
 import { CheckPhases } from '../harness/check-phases.ts';
+import { Prng } from '../harness/prng.ts';
 import type { Circumstances } from './certainty.ts';
 import type { Profile } from './profile.ts';
 import type { Scheduler } from './scheduler.ts';

@@ -1,5 +1,4 @@
 import { TimeLimit } from '../../src/base/meter.ts';
-import type { Prng } from '../../src/base/prng.ts';
 import { createCommandTable } from '../../src/commands/command.ts';
 import type { Session } from '../../src/commands/connection/session.ts';
 import type { ServerPort } from '../../src/commands/context.ts';
@@ -18,6 +17,7 @@ import { FailedLogins, UnauthenticatedSessions } from '../../src/connection/unau
 import type { Router } from '../../src/routing/router.ts';
 import type { Turn } from '../../src/scheduler/turn.ts';
 import { Monitors } from '../../src/server/monitors.ts';
+import type { Prng } from '../harness/prng.ts';
 import { sha1Hex } from '../harness/request.ts';
 import { noDeliveries } from '../scheduler/turn-clock.ts';
 import type { Circumstances } from './certainty.ts';

@@ -1,9 +1,9 @@
 import type { ByteString } from '../../src/base/byte-string.ts';
-import type { Prng } from '../../src/base/prng.ts';
 import type { CloseReason } from '../../src/commands/connection/session.ts';
 import type { Connection } from '../../src/connection/connection.ts';
 import type { Socket } from '../../src/connection/replies.ts';
 import type { Reply } from '../../src/resp/reply.ts';
+import type { Prng } from '../harness/prng.ts';
 import { requestOf } from '../harness/request.ts';
 import { type Circumstances, checkCertainty, type OnRead } from './certainty.ts';
 import type { Span } from './reply-checker.ts';

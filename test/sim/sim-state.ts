@@ -1,4 +1,3 @@
-import type { Prng } from '../../src/base/prng.ts';
 import type {
   KeyAndValue,
   RowRange,
@@ -6,6 +5,7 @@ import type {
   StateBatch,
   StateIterator,
 } from '../../src/store/platform.ts';
+import type { Prng } from '../harness/prng.ts';
 import type { DiskUser, SimDisk } from './sim-disk.ts';
 
 type Rows = Map<string, Buffer>;

@@ -1,15 +1,10 @@
 import { protocolVersions } from '../../src/base/versions.ts';
 import { CrashDetector } from '../../src/transport/crash-detector.ts';
 import type { PeerAddress, PeerHello, Refusal } from '../../src/transport/handshake.ts';
-import {
-  decodeMessage,
-  encodeMessage,
-  type OpaquePacket,
-  type Packet,
-  type RaftPacket,
-} from '../../src/transport/packet.ts';
+import type { OpaquePacket, Packet, RaftPacket } from '../../src/transport/packet.ts';
 import { Transport } from '../../src/transport/transport.ts';
 import type { TransportOptions, TransportPort } from '../../src/transport/types.ts';
+import { decodeMessage, encodeMessage } from '../transport/single-message.ts';
 import type { Network } from './network.ts';
 import type { Scheduler } from './scheduler.ts';
 import type { SimClock } from './sim-clock.ts';

@@ -1,4 +1,4 @@
-import { Prng } from '../../src/base/prng.ts';
+import { Prng } from '../harness/prng.ts';
 import { BatchClient } from './batch-client.ts';
 import { ChannelClient } from './channel-client.ts';
 import type { ConnectionOptions } from './client-connection.ts';

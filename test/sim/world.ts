@@ -1,11 +1,11 @@
 import { limits } from '../../src/base/limits.ts';
-import { Prng } from '../../src/base/prng.ts';
 import { firstIncarnation } from '../../src/cluster/member-record.ts';
 import { OTHER_PORT, OWNER_NOT_NAMED } from '../../src/commands/votes/port-refusals.ts';
 import type { AppliedEffect } from '../../src/keyspace/effect.ts';
 import { partitionOfSlot, slotOf } from '../../src/keyspace/slot.ts';
 import { type Entry, replicaOf } from '../../src/raft/types.ts';
 import type { RaftPacket } from '../../src/transport/packet.ts';
+import { Prng } from '../harness/prng.ts';
 import { sha1Hex } from '../harness/request.ts';
 import { batchCountMax } from './batch-client.ts';
 import { CollectionChecker } from './collection-checker.ts';
@@ -239,7 +239,7 @@ export class World {
       if (partitions === undefined || node.process?.alive !== true) continue;
       for (const partition of partitions) {
         this.groups[partition.id]?.observe(nodeId, partition);
-        const waiting = node.process.router?.waitingIn(partition.id) ?? [];
+        const waiting = node.process.router?.partitions.get(partition.id).queue.all ?? [];
         const { nowMs } = partition.keyspace;
         this.queues.observe(`${nodeId}:${partition.id}`, { waiting, nowMs });
         this.#trace?.look(nodeId, partition);
@@ -570,7 +570,8 @@ export class World {
       written: (nodeId, append, sinceMicros) => {
         const { partition, entries = [] } = append;
         group(partition)?.written(nodeId, append, sinceMicros);
-        const waiting = this.#node(nodeId).process?.router?.waitingIn(partition) ?? [];
+        const waiting =
+          this.#node(nodeId).process?.router?.partitions.get(partition).queue.all ?? [];
         this.queues.written(`${nodeId}:${partition}`, entries, waiting);
       },
       durable: (nodeId, append) => group(append.partition)?.durable(nodeId, append),

@@ -1,10 +1,10 @@
 import { describe, expect, test } from 'vitest';
 import { FencepostError } from '../../src/base/errors.ts';
-import { Prng } from '../../src/base/prng.ts';
 import { type Entry, type HardState, indexOf, replicaIdOf, termOf } from '../../src/raft/types.ts';
 import type { Append } from '../../src/store/log-format.ts';
 import type { Store } from '../../src/store/store.ts';
 import type { StoreMode } from '../../src/store/types.ts';
+import { Prng } from '../harness/prng.ts';
 import { seedOf } from '../seed.ts';
 import { FailingDisk } from './failing-disk.ts';
 import { describeEntry, entry, openStore, rowsOf } from './sample-log.ts';

@@ -1,6 +1,6 @@
-import type { Prng } from '../../src/base/prng.ts';
 import { nodeTimers } from '../../src/store/platform.ts';
 import type { StoreOptions } from '../../src/store/types.ts';
+import type { Prng } from '../harness/prng.ts';
 import { systemError } from '../sim/process-disk.ts';
 import { type Content, type DiskUser, SimDisk, type Unsynced } from '../sim/sim-disk.ts';
 import { SimState } from '../sim/sim-state.ts';

@@ -1,11 +1,11 @@
 import fs from 'node:fs';
 import path from 'node:path';
 import { describe, expect, test } from 'vitest';
-import { Prng } from '../../src/base/prng.ts';
 import { indexOf, termOf } from '../../src/raft/types.ts';
 import { slotBytes } from '../../src/store/identity.ts';
 import { nodeDisk, writeFileSync } from '../../src/store/platform.ts';
 import { Store } from '../../src/store/store.ts';
+import { Prng } from '../harness/prng.ts';
 import { FailingDisk, type Platform } from './failing-disk.ts';
 import { append, appended, openStore, segmentPath } from './sample-log.ts';
 import { temporaryFolder } from './temporary-folder.ts';

@@ -1,9 +1,9 @@
 import { describe, expect, test } from 'vitest';
-import { Prng } from '../../src/base/prng.ts';
 import { indexOf, replicaIdOf, termOf } from '../../src/raft/types.ts';
 import type { KeyAndValue } from '../../src/store/platform.ts';
 import type { Store } from '../../src/store/store.ts';
 import type { StoreMode } from '../../src/store/types.ts';
+import { Prng } from '../harness/prng.ts';
 import { seedOf } from '../seed.ts';
 import { FailingDisk } from './failing-disk.ts';
 import { append, appended, openStore, rowsOf, summarize } from './sample-log.ts';

@@ -1,8 +1,8 @@
 import { afterAll, beforeAll, expect, test } from 'vitest';
-import { Prng } from '../../src/base/prng.ts';
 import { ClusterDownError, FencepostClient, type Lock, LockTimeoutError } from '../../src/index.ts';
 import { elapse, monotonicMs } from '../harness/elapse.ts';
 import { NodeGroup } from '../harness/node-group.ts';
+import { Prng } from '../harness/prng.ts';
 import { seedOf } from '../seed.ts';
 
 /** `CLIENT_SECONDS=600` runs the test for ten minutes. */

@@ -1,8 +1,8 @@
 import { once } from 'node:events';
 import { connect } from 'node:tls';
 import { expect, onTestFinished, test } from 'vitest';
-import { Prng } from '../../src/base/prng.ts';
 import { blocksOf, blockWith } from '../harness/manual.ts';
+import { Prng } from '../harness/prng.ts';
 import { repositoryFolder } from '../harness/product.ts';
 import { Site } from '../harness/site.ts';
 import { seedOf } from '../seed.ts';

@@ -3,13 +3,9 @@ import { expect, test } from 'vitest';
 import { ByteWriter } from '../../src/base/byte-codec.ts';
 import { FencepostError } from '../../src/base/errors.ts';
 import { indexOf, termOf } from '../../src/raft/types.ts';
-import {
-  decodeItems,
-  decodeMessage,
-  encodeMessage,
-  writePacket,
-} from '../../src/transport/packet.ts';
+import { decodeItems, writePacket } from '../../src/transport/packet.ts';
 import { anyMessage, anyPacket, runs } from './message-arbitrary.ts';
+import { decodeMessage, encodeMessage } from './single-message.ts';
 
 test('encoding and decoding a message returns the same message', () => {
   fc.assert(

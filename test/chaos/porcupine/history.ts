@@ -1,7 +1,7 @@
-import type { Prng } from '../../../src/base/prng.ts';
 import { Connection, NoReply, type PlainReply } from '../../harness/connection.ts';
 import { elapse, monotonicMs } from '../../harness/elapse.ts';
 import { extendScript, parseHolder } from '../../harness/lease-commands.ts';
+import type { Prng } from '../../harness/prng.ts';
 import { releaseScript } from '../../harness/request.ts';
 import type { NodePlace } from '../cluster.ts';
 

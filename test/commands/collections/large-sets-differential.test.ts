@@ -1,7 +1,7 @@
 import { afterAll, beforeAll, describe, test } from 'vitest';
 import type { ByteString } from '../../../src/base/byte-string.ts';
-import { Prng } from '../../../src/base/prng.ts';
 import { Connection } from '../../harness/connection.ts';
+import { Prng } from '../../harness/prng.ts';
 import { lacks } from '../../harness/requirements.ts';
 import { type ServerProcess, startServer } from '../../harness/server-process.ts';
 import { seedOf } from '../../seed.ts';

@@ -1,5 +1,4 @@
 import { describe, expect, test } from 'vitest';
-import { Prng } from '../../../src/base/prng.ts';
 import {
   beginRestore,
   endRestore,
@@ -14,6 +13,7 @@ import { findHold, findOwnerOfRequest, holdersOf } from '../../../src/keyspace/h
 import { Keyspace } from '../../../src/keyspace/keyspace.ts';
 import type { CollectionType } from '../../../src/keyspace/lease.ts';
 import { callerWith } from '../../caller.ts';
+import { Prng } from '../../harness/prng.ts';
 import { seedOf } from '../../seed.ts';
 
 /** A leader, a follower that applies its encoded log, and the leader's rows on disk. */

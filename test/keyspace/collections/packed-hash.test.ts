@@ -1,8 +1,8 @@
 import { expect, test } from 'vitest';
-import { Prng } from '../../../src/base/prng.ts';
 import { isPackable, pack, unpack } from '../../../src/keyspace/collections/packed.ts';
 import { findField, withField } from '../../../src/keyspace/collections/packed-hash.ts';
 import { type Lease, leaseOf, tokenOf } from '../../../src/keyspace/lease.ts';
+import { Prng } from '../../harness/prng.ts';
 import { seedOf } from '../../seed.ts';
 import { timeLimitOf } from '../../time-limit.ts';
 

@@ -1,5 +1,4 @@
 import { assert } from '../../../src/base/errors.ts';
-import { Prng } from '../../../src/base/prng.ts';
 import { noMembers } from '../../../src/raft/configuration.ts';
 import type { MemberTarget } from '../../../src/raft/membership.ts';
 import type { Message } from '../../../src/raft/message.ts';
@@ -17,6 +16,7 @@ import {
   type SnapshotMetadata,
   termOf,
 } from '../../../src/raft/types.ts';
+import { Prng } from '../../harness/prng.ts';
 
 export interface Disk {
   hardState: HardState;

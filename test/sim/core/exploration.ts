@@ -1,7 +1,7 @@
 import { assert } from '../../../src/base/errors.ts';
 import { limits } from '../../../src/base/limits.ts';
-import { Prng } from '../../../src/base/prng.ts';
 import { indexOf } from '../../../src/raft/types.ts';
+import { Prng } from '../../harness/prng.ts';
 import { Checker, type RunCounts, Violation } from './checker.ts';
 import { Cluster, type Node } from './cluster.ts';
 
