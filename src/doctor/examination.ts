@@ -37,7 +37,7 @@ import type { RedlockReport } from './wording.ts';
  *   handover    A release by another client or connection that the program intends.
  *
  * The examination first looks at the encounters, which show what the request has done. Then it
- * looks at each call, because a late holder's request often changes nothing.
+ * looks at each call, because a lapsed holder's request often changes nothing.
  *
  * Caches, throttles and unique jobs send the same commands as locks. So most cases here describe a
  * correct program, and end the examination without a finding.
@@ -201,12 +201,13 @@ export class Examination {
     if (isRefused && keepsOwner) return false;
 
     // StackExchange.Redis compares the owner between WATCH and MULTI, through any connection.
-    // That stops a late holder, unless all holders have the same owner.
+    // That stops a lapsed holder, unless all holders have the same owner.
     const isWatched = this.#watches(lease);
     const hasCompared = isWatched && recent.hasRead(caller, lease.key, lease.token, nowMs);
     if (hasCompared && !this.#hasLapsedOwner(lease)) return false;
 
-    // A late holder: a ShedLock job outlasts its lease, and then deletes the lock of the next job.
+    // A lapsed holder: a ShedLock job outlasts its lease, and then deletes the lock of the next
+    // job.
     const suspicion = this.#findSuspicion(lease, change);
     if (suspicion !== undefined) {
       this.#report.taken(suspicion, lease, change);
@@ -291,7 +292,7 @@ export class Examination {
       if (blocked?.metToken === lease.token) this.#report.surplus(blocked, lease);
     }
     if (change === 'release' || change === 'extend') this.#examineCloseCall(lease, change);
-    // The client compares the owner itself, with GET before DEL. If it is ever late, the server
+    // The client compares the owner itself, with GET before DEL. If it is ever lapsed, the server
     // will see only its GET.
     const hasCompared = recent.hasRead(
       this.#work.caller,
@@ -403,7 +404,7 @@ export class Examination {
 
   /**
    * Suppose that ioredis loses the reply to a SET NX, and sends it again. The client is refused by
-   * its own lease, and doesn't know that it holds the lock. Its clean-up is then no late release.
+   * its own lease, and doesn't know that it holds the lock. Its clean-up is then no lapsed release.
    */
   #examineRetry(lease: Lease): void {
     const { recent } = this.state;
@@ -463,7 +464,7 @@ export class Examination {
     }
   }
 
-  /** A late holder that compares the owner itself sends a GET, and then no release. */
+  /** A lapsed holder that compares the owner itself sends a GET, and then no release. */
   #examineCheck(subject: Subject, current: Lease | undefined): void {
     // StackExchange.Redis' `LockRelease` sends WATCH before its GET.
     const isWatched = this.keyspace.isWatched(subject.db, subject.key);
@@ -473,7 +474,7 @@ export class Examination {
     // A read does no harm, so it gets no finding without proof.
     if (suspicion?.isProven !== true) return;
     const { lapse } = suspicion;
-    if (isWatched || lapse.owners.some(looksRandom)) this.#report.late(suspicion, 'check');
+    if (isWatched || lapse.owners.some(looksRandom)) this.#report.lapsed(suspicion, 'check');
   }
 
   /**
@@ -491,7 +492,7 @@ export class Examination {
     }
   }
 
-  /* Late holders whose request has changed nothing. */
+  /* Lapsed holders whose request has changed nothing. */
 
   /** Examines a call that names no owner, such as DEL or EXPIRE. */
   #examineBlindCall(call: Call, action: 'release' | 'extend'): void {
@@ -525,7 +526,7 @@ export class Examination {
     }
     // ioredis sends a release again if a failover has cost it the reply.
     const mayBeResent = recent.mayBeRetry(nowMs, lapse.lease, nowMs);
-    this.#report.late({ lapse, isProven: suspicion.isProven && !mayBeResent }, action);
+    this.#report.lapsed({ lapse, isProven: suspicion.isProven && !mayBeResent }, action);
   }
 
   /**
@@ -563,7 +564,7 @@ export class Examination {
     // Its holder knows already that the lease is gone.
     if (lapse.isRetried || lapse.isReleased) return false;
     if (!this.#valuesOf(call).some((value) => owners.includes(value))) return false;
-    // A session store that updates an expired ID with SET XX is no late holder.
+    // A session store that updates an expired ID with SET XX is no lapsed holder.
     const mayBeCache = !isAcquired(lapse.lease) && lapse.ending === 'expired';
     if (mayBeCache && this.#purposeOf(call) !== 'script') return false;
     // A constant owner, such as `1`, identifies the holder only together with its client.
@@ -580,9 +581,9 @@ export class Examination {
       lapse.isRetried = true;
       return;
     }
-    // Several lapses of a key can have the same owner, but the request is late only once.
+    // Several lapses of a key can have the same owner, but the request is lapsed only once.
     if (this.#report.hasJudged(lapse.lease.key)) return;
-    this.#report.late({ lapse, isProven: true }, intent);
+    this.#report.lapsed({ lapse, isProven: true }, intent);
   }
 
   /** False also if encounters were dropped: a key that the request has freed would seem missed. */

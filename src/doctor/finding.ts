@@ -28,7 +28,10 @@ export interface Evidence {
   readonly client: Client;
   /** Unix time. */
   readonly atMs: number;
-  /** How late the client was; negative if it was just in time. Orders the findings of a group. */
+  /**
+   * The time since the expiry; negative before it. Notes store this name. Orders a group's
+   * findings.
+   */
   readonly lateMs: number;
   /** Whether it is proven that two clients relied on the lock at the same time. */
   readonly isOverlap: boolean;

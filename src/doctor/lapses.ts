@@ -65,7 +65,7 @@ interface KeyGroup {
 /** Measured memory use of a lapse, excluding its key, value and grant. */
 const lapseBytes = 700;
 
-/** Returns the log time until which the holder of an ended lease may be late. */
+/** Returns the log time until which the holder of an ended lease may be lapsed. */
 export function rememberedUntilMs(lease: Lease): number {
   const endMs = lease.expiresAtMs;
   return endMs + Math.max(limits.lapseMsMin, 3 * (endMs - grantedAtMs(lease)));
@@ -215,7 +215,7 @@ export class Lapses {
   }
 
   /**
-   * Returns the key to evict, which is the oldest of its group. Keys whose holders can't be late
+   * Returns the key to evict, which is the oldest of its group. Keys whose holders can't be lapsed
    * any more come first. Next are the groups that take more than a quarter of the memory, so that a
    * flood of throttles doesn't displace the lapses of locks.
    */

@@ -31,7 +31,7 @@ export interface Note {
   readonly victim?: Victim | undefined;
   /** Corrects the habits of the key's pattern; see `withHandovers`. */
   readonly handovers?: { readonly kind: keyof Habits; readonly count: number } | undefined;
-  /** The token of a lease that a late holder has shortened, so that its holder isn't to blame. */
+  /** The token of a lease that a lapsed holder has shortened, so that its holder isn't to blame. */
   readonly cutToken?: number | undefined;
   readonly stuck?: StuckFacts | undefined;
 }
@@ -49,7 +49,7 @@ export interface StuckFacts {
   readonly closedAtMs?: number;
 }
 
-/** A request of a late holder. `token` and `grant` identify its lapse. */
+/** A request of a lapsed holder. `token` and `grant` identify its lapse. */
 export interface LapseUpdate {
   readonly token: number;
   readonly grant: ByteString;
@@ -76,7 +76,7 @@ export interface Victim {
 /**
  * How another client has ended a lease.
  *
- *   taken         it was late; `suspected` if that isn't proven
+ *   taken         it was lapsed; `suspected` if that isn't proven
  *   unowned       it had just been refused the lock
  *   released      it deleted the key for no known reason, as a worker does after a unique job
  *   overwritten   it stored another value

@@ -14,7 +14,7 @@ interface Reading {
 
 /**
  * `unaware`: its owner was refused the lock, so it doesn't know that it holds it. `shortened`: its
- * expiry has been moved forward; `cut`: a late holder has done that. `no-expiry` and `no-quorum`:
+ * expiry has been moved forward; `cut`: a lapsed holder has done that. `no-expiry` and `no-quorum`:
  * it has that finding already. Without a quorum, its owner is unaware too.
  */
 export type LeaseMark = 'unaware' | 'shortened' | 'cut' | 'no-expiry' | 'no-quorum';

@@ -15,8 +15,8 @@ import { mayBeHandover, type Suspicion } from './suspicion.ts';
 import {
   type Action,
   closeCallStory,
-  type LateRequest,
-  lateStory,
+  type LapsedRequest,
+  lapsedStory,
   lossStory,
   noExpiryStory,
   overwriteStory,
@@ -51,14 +51,14 @@ export class Reporter {
     return this.#judgedKeys.has(key);
   }
 
-  /** Reports a late request that has changed nothing, such as redis-py's release script. */
-  late(suspicion: Suspicion, action: Action): void {
+  /** Reports a lapsed request that has changed nothing, such as redis-py's release script. */
+  lapsed(suspicion: Suspicion, action: Action): void {
     const { lapse } = suspicion;
     const current = this.#request.keyspace.findStored(lapse.lease.db, lapse.lease.key);
     let finding: Finding | undefined;
     // If another client has ended the lease, that client is to blame, and not the holder.
     if (lapse.ending !== 'expired') this.#reportLoss(suspicion, action, current);
-    else if (!this.#isExcused(lapse)) finding = this.#lateFinding(suspicion, action, current);
+    else if (!this.#isExcused(lapse)) finding = this.#lapsedFinding(suspicion, action, current);
     const isReleased = action === 'release';
     // A watchdog repeats its failed extension, and the replicas would learn nothing from that.
     if (finding === undefined && !isReleased) return;
@@ -70,7 +70,7 @@ export class Reporter {
     this.#update(lapse, { isReleased: true }, {});
   }
 
-  /** Reports a late holder that has changed the next holder's lease, as ShedLock's DEL does. */
+  /** Reports a lapsed holder that has changed the next holder's lease, as ShedLock's DEL does. */
   taken(suspicion: Suspicion, current: Lease, change: Change): void {
     const { lapse } = suspicion;
     // Django's `cache.add` stores objects with NX, so only the victim can show that it was a lock.
@@ -82,12 +82,12 @@ export class Reporter {
     if (lapse.ending !== 'expired') this.#reportLoss({ lapse, isProven }, change, current);
 
     const isEnded = change === 'release' || change === 'replace';
-    // A late watchdog extends the same lease again and again.
+    // A lapsed watchdog extends the same lease again and again.
     const isRepeated = !isEnded && wasReportedAt(lapse, current);
     const note: Draft = {};
     if (!isData && !isRepeated)
       note.finding = this.#takenFinding({ lapse, isProven }, current, change);
-    // The victim's lease becomes a lapse, because its holder will be late in turn.
+    // The victim's lease becomes a lapse, because its holder will be lapsed in turn.
     const ending = isProven ? 'taken' : 'suspected';
     if (isEnded) note.victim = this.#victim(current, ending, certaintyOf(note.finding));
     // A pool has other handovers too, but a chain of victims must not pass for one.
@@ -106,7 +106,9 @@ export class Reporter {
     const isNew = !wasReportedAt(lapse, lease) && !this.#mayBeInTime(lapse);
     // The guarded pattern may cover a cache.
     const isProven = suspicion.isProven && !looksLikeData(lease.value);
-    const finding = isNew ? this.#lateFinding({ lapse, isProven }, change, lease, true) : undefined;
+    const finding = isNew
+      ? this.#lapsedFinding({ lapse, isProven }, change, lease, true)
+      : undefined;
     const update = { isReleased: change === 'release', metToken: lease.token };
     this.#update(lapse, update, { finding, isBlocked: true });
   }
@@ -120,7 +122,7 @@ export class Reporter {
     if (!lapse.isReleased) return;
     if (lapse.reported !== 'possible') return;
     const details = { client: lapse.holder, isOverlap: true, isGuarded: true, isRepeated: true };
-    const story = surplusStory({ late: lapse.holder, holder: sender });
+    const story = surplusStory({ lapsed: lapse.holder, holder: sender });
     const finding = this.#finding('late-holder', lease, story, details);
     this.#update(lapse, { isReleased: true }, { finding });
   }
@@ -184,7 +186,7 @@ export class Reporter {
     this.#note(lease, { finding });
   }
 
-  /** Returns whether the holder of an expired lease gets no finding for a late request. */
+  /** Returns whether the holder of an expired lease gets no finding for a lapsed request. */
   #isExcused(lapse: Lapse): boolean {
     // node-redlock releases after a failed attempt too, in case it has acquired some of the locks.
     if (lapse.isRetried) return true;
@@ -245,9 +247,9 @@ export class Reporter {
     // The permits of a semaphore are meant to overlap.
     const rival = lapse.isShared ? undefined : this.#findSuccessor(lapse, current);
     const isOverlap = isProven && rival !== undefined;
-    // The guard blocks late holders and overwrites, but no flush and no other DEL.
+    // The guard blocks lapsed holders and overwrites, but no flush and no other DEL.
     const isBlockable = ending === 'suspected' || ending === 'overwritten';
-    const story = lossStory(this.#lateRequest(suspicion, action), rival);
+    const story = lossStory(this.#lapsedRequest(suspicion, action), rival);
     const finding = this.#finding('lock-taken-away', lease, story, {
       client: endedBy,
       isOverlap,
@@ -273,7 +275,7 @@ export class Reporter {
   }
 
   /** @param current the lease that the request has met */
-  #lateFinding(
+  #lapsedFinding(
     suspicion: Suspicion,
     action: Action,
     current: Lease | undefined,
@@ -285,8 +287,8 @@ export class Reporter {
     const hasOneHolder = !lapse.isShared || current?.type === 'string';
     const hasRival = next !== undefined && hasOneHolder;
     const isOverlap = isProven && hasRival;
-    const request = this.#lateRequest(suspicion, action);
-    const story = lateStory(request, hasRival ? next : undefined, isGuarded);
+    const request = this.#lapsedRequest(suspicion, action);
+    const story = lapsedStory(request, hasRival ? next : undefined, isGuarded);
     const lateMs = request.atMs - lapse.lease.expiresAtMs;
     const details = { lateMs, isOverlap, isGuarded, isPossible: !isProven };
     return this.#finding('late-holder', lapse.lease, story, details);
@@ -294,14 +296,14 @@ export class Reporter {
 
   #takenFinding(suspicion: Suspicion, current: Lease, change: Change): Finding {
     const { lapse, isProven } = suspicion;
-    const request = { ...this.#lateRequest(suspicion, change), action: change };
+    const request = { ...this.#lapsedRequest(suspicion, change), action: change };
     const story = takenStory(request, findAcquirer(current));
     const lateMs = request.atMs - lapse.lease.expiresAtMs;
     const details = { lateMs, isOverlap: isProven, isPossible: !isProven, fitsGuard: isProven };
     return this.#finding('lock-taken-away', current, story, details);
   }
 
-  #lateRequest({ lapse, isProven }: Suspicion, action: Action): LateRequest {
+  #lapsedRequest({ lapse, isProven }: Suspicion, action: Action): LapsedRequest {
     const { sender, keyspace } = this.#request;
     return { sender, action, lapse, atMs: keyspace.nowMs, isProven };
   }

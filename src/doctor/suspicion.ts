@@ -40,7 +40,7 @@ export function findSuspicion(
   if (own.length === 0) return undefined;
   const named = own.findLast(({ owners }) => request.names(owners));
   if (current !== undefined && request.names(ownersOf(current))) {
-    // An owner such as `1` says nothing if the late holder had it too.
+    // An owner such as `1` says nothing if the lapsed holder had it too.
     if (looksRandom(current.value) || named?.owners[0] !== current.value) return undefined;
   } else if (named !== undefined && !named.isRetried) return { lapse: named, isProven: true };
 

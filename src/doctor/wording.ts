@@ -96,7 +96,7 @@ export function stuckStory(
 }
 
 /** A request of a client whose lease has ended. */
-export interface LateRequest {
+export interface LapsedRequest {
   readonly sender: Sender;
   readonly action: Action;
   readonly lapse: Lapse;
@@ -128,9 +128,9 @@ const changes: Readonly<Record<Change, string>> = {
 
 export const guardedSentence = 'The guard withheld the change.';
 
-/** Describes a late request that has changed nothing, or that the guard has blocked. */
-export function lateStory(
-  request: LateRequest,
+/** Describes a lapsed request that has changed nothing, or that the guard has blocked. */
+export function lapsedStory(
+  request: LapsedRequest,
   rival: Rival | undefined,
   isGuarded = false,
 ): Story {
@@ -154,9 +154,9 @@ export function lateStory(
   ];
 }
 
-/** Describes a late request that has ended or changed the lease of `holder`. */
+/** Describes a lapsed request that has ended or changed the lease of `holder`. */
 export function takenStory(
-  request: LateRequest & { readonly action: Change },
+  request: LapsedRequest & { readonly action: Change },
   holder: Sender | undefined,
 ): Story {
   const { lapse, action, isProven } = request;
@@ -175,7 +175,7 @@ export function takenStory(
 }
 
 /** Describes a lease that another client has ended, and the request in which its holder noticed. */
-export function lossStory(request: LateRequest, rival: Rival | undefined): Story {
+export function lossStory(request: LapsedRequest, rival: Rival | undefined): Story {
   const { lapse, action, isProven } = request;
   const cast = castOf(request, rival?.holder);
   const { sender, holder, ender, next } = cast;
@@ -190,17 +190,17 @@ export function lossStory(request: LateRequest, rival: Rival | undefined): Story
   ];
 }
 
-/** Describes a release that the guard has blocked, and that the holder's own has proven late. */
-export function surplusStory(clients: { readonly late: Sender; readonly holder: Sender }): Story {
-  const late = partyOf(clients.late, [clients.holder]);
-  const holder = rivalOf(clients.holder, clients.late);
+/** Describes a release that the guard has blocked, and that the holder's own has proven lapsed. */
+export function surplusStory(clients: { readonly lapsed: Sender; readonly holder: Sender }): Story {
+  const lapsed = partyOf(clients.lapsed, [clients.holder]);
+  const holder = rivalOf(clients.holder, clients.lapsed);
   return [
-    `${blame(late, true)} for outlasting its lease while ${holder.full} held the lock.`,
-    `First, the lease of ${late.short} ended.`,
-    `Then ${holder.short} took the lock, and ${late.short} ${attempts.release}.`,
+    `${blame(lapsed, true)} for outlasting its lease while ${holder.full} held the lock.`,
+    `First, the lease of ${lapsed.short} ended.`,
+    `Then ${holder.short} took the lock, and ${lapsed.short} ${attempts.release}.`,
     guardedSentence,
     `Later, ${holder.short} released the lock itself.`,
-    victimOf(holder, true, late),
+    victimOf(holder, true, lapsed),
   ];
 }
 
@@ -328,8 +328,8 @@ function blame(party: Party, isProven: boolean): ByteString {
   return `${party.full} ${isProven ? 'is' : 'may be'} at fault`;
 }
 
-/** A late client may be a victim itself, of the client that ended its lease. */
-function earlierBlame({ sender, lapse }: LateRequest, { ender }: Cast): ByteString {
+/** A lapsed client may be a victim itself, of the client that ended its lease. */
+function earlierBlame({ sender, lapse }: LapsedRequest, { ender }: Cast): ByteString {
   const { endedBy, ending, reported } = lapse;
   // An operator who uses KFORCE ends the lease on purpose.
   if (endedBy === undefined || ending === 'forced' || isSameProcess(sender, endedBy)) return '';
@@ -370,13 +370,13 @@ function successionOf({ isCurrent }: Rival, name: ByteString): ByteString {
   return `Then ${name} ${isCurrent ? 'took the lock' : 'held the lock for a while'}.`;
 }
 
-function delayOf({ lapse, atMs }: LateRequest): string {
+function delayOf({ lapse, atMs }: LapsedRequest): string {
   const end = lapse.ending === 'expired' ? 'the expiry' : 'the lock was taken away';
   return `${durationOf(atMs - lapse.lease.expiresAtMs)} after ${end}`;
 }
 
 /** Explains why a request is attributed to the lease of another connection. */
-function kinshipOf(request: LateRequest, { sender, holder }: Cast): ByteString {
+function kinshipOf(request: LapsedRequest, { sender, holder }: Cast): ByteString {
   if (isSameProcess(request.sender, request.lapse.holder)) return '';
   return request.isProven
     ? `That request named the owner of ${holder.short}.`
@@ -399,7 +399,7 @@ interface Party {
   readonly short: ByteString;
 }
 
-/** The clients of a late request. */
+/** The clients of a lapsed request. */
 interface Cast {
   readonly sender: Party;
   /** The holder of the lapse, which is usually the sender. */
@@ -410,7 +410,7 @@ interface Cast {
   readonly next: Party;
 }
 
-function castOf({ sender, lapse }: LateRequest, next: Sender | undefined): Cast {
+function castOf({ sender, lapse }: LapsedRequest, next: Sender | undefined): Cast {
   // The connections of a named pool are one client to the reader.
   const holder = isSameProcess(sender, lapse.holder) ? sender : lapse.holder;
   const all = [sender, holder, lapse.endedBy, next];

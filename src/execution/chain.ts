@@ -213,18 +213,18 @@ export class ChainSet {
 
   /**
    * Returns the queued requests whose deadline has passed. A request that waits for anything but a
-   * leader gets the new deadline instead, so that overload makes replies late but causes no error.
+   * leader gets the new deadline instead, so that overload delays replies but causes no error.
    */
-  findLate(nowMs: number, newDeadlineMs: number): readonly Request[] {
-    const late: Request[] = [];
+  findOverdue(nowMs: number, newDeadlineMs: number): readonly Request[] {
+    const overdue: Request[] = [];
     for (const { next, obstacle } of this.backlog) {
       for (let request = next; request !== undefined; request = request.next) {
         if (request.state !== 'queued') continue;
         if (obstacle !== 'leader') request.deadlineMs = newDeadlineMs;
-        else if (request.deadlineMs <= nowMs) late.push(request);
+        else if (request.deadlineMs <= nowMs) overdue.push(request);
       }
     }
-    return late;
+    return overdue;
   }
 }
 

@@ -136,7 +136,7 @@ export class RequestStream {
   /** Refuses requests whose deadline has passed, and extends the deadline of the others. */
   tick(): void {
     const { nowMs } = this.#options.clock;
-    for (const request of this.chainSet.findLate(nowMs, nowMs + limits.leaderWaitMs)) {
+    for (const request of this.chainSet.findOverdue(nowMs, nowMs + limits.leaderWaitMs)) {
       // A request without a deadline is sent again.
       if (request.hasDeadline) request.finish(NO_LEADER);
       else this.#leave(request, { kind: 'lost' });

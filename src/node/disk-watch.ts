@@ -22,14 +22,14 @@ export class DiskWatch {
   }
 
   /** Whether the write in flight has taken more than a whole tick. */
-  get isLate(): boolean {
+  get isBehind(): boolean {
     return this.#waitedMs > this.#tickMs;
   }
 
   get times(): DiskTimes {
     const [last, beforeLast] = [this.#lastMs, this.#beforeLastMs];
     // The first tick may follow the start of a write immediately.
-    const waitedMs = this.isLate ? this.#waitedMs : 0;
+    const waitedMs = this.isBehind ? this.#waitedMs : 0;
     return {
       waitedMs,
       typicalMs: Math.max(Math.min(last, beforeLast), Math.min(last, waitedMs)),
@@ -44,7 +44,7 @@ export class DiskWatch {
 
   /** Only a write ends a period: a disk hasn't recovered merely because it was idle. */
   noteCompleted(): void {
-    const tookMs = this.isLate ? this.#waitedMs : 0;
+    const tookMs = this.isBehind ? this.#waitedMs : 0;
     this.#waitedMs = 0;
     this.#beforeLastMs = this.#lastMs;
     this.#lastMs = tookMs;

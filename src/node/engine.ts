@@ -45,7 +45,7 @@ export interface EngineOptions {
  * commands and entries for the next write: they would have to wait for the disk anyway, and fewer
  * records mean less work on every node. Messages that don't depend on a write are sent immediately,
  * especially heartbeats, which keep a leader in office. Votes and acknowledgements wait for their
- * write (thesis 3.8). If a write is late, leaders continue with their followers' disks.
+ * write (thesis 3.8). If the disk is behind, leaders continue with their followers' disks.
  *
  * If a client waits for an early reply (design/consensus.md), the next write starts as soon as the
  * previous one is in the page cache, while the disk still syncs it.
@@ -146,7 +146,7 @@ export class Engine {
    */
   endTurn(): void {
     if (this.#stopped) return;
-    const disk = this.#mayWrite() ? 'free' : this.#disk.isLate ? 'late' : 'busy';
+    const disk = this.#mayWrite() ? 'free' : this.#disk.isBehind ? 'behind' : 'busy';
     for (const partition of this.#partitions) partition.endTurn(disk);
     this.#drive(true);
   }

@@ -379,14 +379,15 @@ export class Partition {
    * instead. An entry doesn't need a read round, because its commit proves that a quorum still
    * followed this leader.
    *
-   * @param disk while it is `busy`, a turn with effects stays open. If it is `late`, the turn waits
-   *   only for the previous entry's commit, which the followers can achieve without this disk.
+   * @param disk while it is `busy`, a turn with effects stays open. If it is `behind`, the turn
+   * waits   only for the previous entry's commit, which the followers can achieve without this
+   * disk.
    */
-  endTurn(disk: 'free' | 'busy' | 'late' = 'free'): void {
+  endTurn(disk: 'free' | 'busy' | 'behind' = 'free'): void {
     const isEarly = this.#repliesEarly();
     let readId: number | undefined;
     if (this.#keyspace.effectCount > 0) {
-      const mayPropose = disk === 'free' || (disk === 'late' && this.#mayOvertakeDisk());
+      const mayPropose = disk === 'free' || (disk === 'behind' && this.#mayOvertakeDisk());
       if (!mayPropose) return this.#held.keepOpen(this.#waitClock.nowMs);
       if (this.#held.isTurnEarly) this.#maybeRaiseTokenCeiling();
       this.#keyspace.recordSkippedTokens();

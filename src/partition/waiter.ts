@@ -5,10 +5,10 @@ import { type ErrorReply, ownError } from '../resp/reply.ts';
  *
  * - `dropped`: the command never took effect, and never will.
  * - `unknown`: the command may have taken effect, and the log can't show whether it did.
- * - `late`: like `unknown`, but the client has already waited long enough.
+ * - `overdue`: like `unknown`, but the client has already waited long enough.
  * - `failed`: like `unknown`, but this node has stopped serving.
  */
-export type Loss = 'dropped' | 'unknown' | 'late' | 'failed';
+export type Loss = 'dropped' | 'unknown' | 'overdue' | 'failed';
 
 /** The reason, as clients see it, when a partition loses its leader. */
 export const leaderLost = 'the leader was lost';

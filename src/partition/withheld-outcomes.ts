@@ -162,7 +162,7 @@ export class WithheldOutcomes {
   loseOld(beforeMs: number, reason: string): void {
     for (const waiting of [this.#inDoubt, this.#held, this.#open]) {
       while (waiting[0] !== undefined && waiting[0].sinceMs < beforeMs) {
-        loseAll(waiting.shift()?.outcomes ?? [], 'late', reason);
+        loseAll(waiting.shift()?.outcomes ?? [], 'overdue', reason);
       }
     }
   }

@@ -39,9 +39,12 @@ export function endBatch({ leadership, log }: Replica): boolean {
 
 /** Returns whether a reply or a transfer may depend on any follower, not only the quickest. */
 function needsEveryFollower(replica: Replica, leadership: Leadership): boolean {
-  const isOwnDiskLate = replica.durability.durableIndex < replica.commitIndex;
+  const isOwnDiskBehind = replica.durability.durableIndex < replica.commitIndex;
   const isChanging = isJoint(replica.configuration) || !replica.isVoter;
   return (
-    isOwnDiskLate || isChanging || leadership.earlyIndex !== 0 || leadership.transfer !== undefined
+    isOwnDiskBehind ||
+    isChanging ||
+    leadership.earlyIndex !== 0 ||
+    leadership.transfer !== undefined
   );
 }

@@ -42,7 +42,7 @@ export class ClientWaits {
   /** The unanswered requests that may wait, and their total size. */
   readonly #requests = new Set<Request>();
   #bytes = 0;
-  readonly #late: Worker = { isQueued: false, work: () => this.endLate() };
+  readonly #overdue: Worker = { isQueued: false, work: () => this.endOverdue() };
 
   constructor(clock: WaitClock, turn: Turn) {
     this.#clock = clock;
@@ -70,7 +70,7 @@ export class ClientWaits {
   }
 
   /** Ends the waits whose time is over. If there are many, continues in the next turn. */
-  endLate(): void {
+  endOverdue(): void {
     const { nowMs } = this.#clock;
     for (const request of this.#requests) {
       if (request.isAnswered || request.previous?.isOpenWait === true) continue;
@@ -85,9 +85,9 @@ export class ClientWaits {
       const isOverdue =
         Math.max(request.waitEndMs + limits.leaderWaitMs, request.deadlineMs) <= nowMs;
       const mayAsk = request.state === 'parked' && !request.isEnding;
-      // Most late waits are already ending: their leader has been asked to answer.
+      // Most of these waits are already ending: their leader has been asked to answer.
       if (!mayAsk && !isOverdue) continue;
-      if (this.#turn.isOver) return this.#turn.enqueue(this.#late);
+      if (this.#turn.isOver) return this.#turn.enqueue(this.#overdue);
       if (mayAsk) askToAnswer(request);
       else this.#failOverdue(request);
       this.#turn.readClock();
@@ -177,7 +177,7 @@ export class ClientWaits {
   }
 }
 
-/** If leadership moves first, the next leader parks it again, and `endLate` repeats this. */
+/** If leadership moves first, the next leader parks it again, and `endOverdue` repeats this. */
 function askToAnswer(request: Request): void {
   request.isEnding = true;
   tellLeader(request, []);

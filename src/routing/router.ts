@@ -367,7 +367,7 @@ export class Router {
   /** Replies to the commands whose deadline has passed. Called about every 50 ms. */
   tick(nowMs: number): void {
     this.#clock.advance(nowMs);
-    this.waits.endLate();
+    this.waits.endOverdue();
     this.#connectionLocks.tick(nowMs);
     this.#rounds.tick(nowMs);
     if (this.#cluster === NO_PEERS) return;

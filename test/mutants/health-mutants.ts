@@ -6,9 +6,9 @@ function mutant(name: string, breaks: string, edit: Edit, nodes = 3): Mutant {
 
 /** Mutants for the rules that keep one sick disk or link from costing locks. */
 export const healthMutants: readonly Mutant[] = [
-  mutant('turn-waits-for-disk', "a leader's turn stays open while its disk is late", {
+  mutant('turn-waits-for-disk', "a leader's turn stays open while its disk is behind", {
     file: 'src/partition/partition.ts',
-    from: "disk === 'late' && this.#mayOvertakeDisk()",
+    from: "disk === 'behind' && this.#mayOvertakeDisk()",
     to: 'false',
   }),
   mutant('checkpoint-before-log', "a checkpoint gets ahead of the leader's own log", {

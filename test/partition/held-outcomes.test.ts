@@ -28,7 +28,7 @@ test('a round that is confirmed after its reads were lost releases nothing else'
   held.loseOld(50, 'nobody answered in time');
   held.confirmRead(1);
   held.release(5);
-  expect(late.fate).toBe('late');
+  expect(late.fate).toBe('overdue');
   expect(waiting.ready).toBe(false);
   held.confirmRead(2);
   held.release(5);
@@ -47,7 +47,7 @@ test('outcomes of a turn that a busy disk keeps open are lost after their own de
   expect([early?.ready, late?.ready]).toEqual([true, false]);
   held.seal({ index: 5, readId: undefined, sinceMs: 200, isEarly: false });
   held.loseOld(150, 'the disk is stalled');
-  expect(late?.fate).toBe('late');
+  expect(late?.fate).toBe('overdue');
 });
 
 describe('after the term has ended', () => {

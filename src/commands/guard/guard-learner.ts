@@ -120,7 +120,7 @@ export class GuardLearner {
     this.#changeHabits(keyspace, lease, sender, (habits) => afterRelease(habits, handover));
   }
 
-  /** Clears a suspect whose late release has found the key free, because it sends only one. */
+  /** Clears a suspect whose lapsed release has found the key free, because it sends only one. */
   freeKeyReleased({ keyspace, db, caller }: KeyContext, key: ByteString): void {
     const { suspects } = readKeyRecord(keyspace, { db, key });
     const at = suspects.findIndex((suspect) => isSameProcess(suspect, senderOf(caller)));
@@ -143,7 +143,7 @@ export class GuardLearner {
   /**
    * If a suspect has ended the lease, suspects the holder in its place, and returns true.
    *
-   * Suppose that the late DEL of worker A gets through, and ends the lease of worker B. B's DEL
+   * Suppose that the lapsed DEL of worker A gets through, and ends the lease of worker B. B's DEL
    * then ends the lease of worker C, and so on. If these counted as handovers, they would switch
    * the guard off where it is needed most.
    */

@@ -34,7 +34,7 @@ import {
 /*
  * Decides which changes `--guard-locks` blocks. It blocks two kinds:
  *
- * A late change. Worker A takes a lock with SET NX, and works for too long. Its lease expires,
+ * A lapsed change. Worker A takes a lock with SET NX, and works for too long. Its lease expires,
  * worker B takes the lock, and A then sends DEL. The guard ignores that DEL, so B keeps the lock.
  *
  * A blind overwrite. Worker B holds a lock, and worker A sends a SET that checks no owner. The
@@ -68,7 +68,7 @@ export function guarding(command: Command): Command {
     execute(context: KeyContext, args: readonly ByteString[]) {
       const { guard, server, caller } = context;
       const isOff = server.guardedLocks === undefined || guard === undefined;
-      // Commands that the node itself runs have no address, and come from no late holder.
+      // Commands that the node itself runs have no address, and come from no lapsed holder.
       if (isOff || caller.peerAddress === '') return command.execute(context, args);
       return guard.run({ command, context, args });
     },
@@ -205,9 +205,9 @@ function findBlock(call: Call, lease: Lease): Block | undefined {
   const record = readKeyRecord(keyspace, lease);
   const mark = markOf(record, lease);
 
-  // A late change. The suspect is bound to this lease, so the guard blocks it again if it retries,
-  // but not for a later lease. The mark keeps the holder from becoming the next suspect: if the
-  // guard is wrong, this was the real release, and the lease now has to expire.
+  // A lapsed change. The suspect is bound to this lease, so the guard blocks it again if it
+  // retries, but not for a later lease. The mark keeps the holder from becoming the next suspect:
+  // if the guard is wrong, this was the real release, and the lease now has to expire.
   const suspect = findSuspect(intrusion, record.suspects);
   if (suspect !== undefined && !isOwnStore(call, intrusion)) {
     const suspects = bind(record.suspects, suspect, lease);
@@ -245,7 +245,7 @@ function findIntrusion(call: Call, lease: Lease): Intrusion | undefined {
 function isAuthorized(call: Call, lease: Lease): boolean {
   // Fencepost's own commands: KUNLOCK checks the owner, and KFORCE overrides it on purpose.
   if (call.command.group === 'lease') return true;
-  // A random owner: redis-py's `Lock` passes it to its script. A late holder has another one.
+  // A random owner: redis-py's `Lock` passes it to its script. A lapsed holder has another one.
   return namesOwner(call, lease) && mayBeUnique(lease.value);
 }
 
@@ -270,7 +270,7 @@ function isSentBy(suspect: Suspect, { lease, sender, handover, isNamed }: Intrus
   // Workers A and B are unnamed processes on one host, so they look like one client. Only the
   // connection that lost the lease is suspected then, because any other may be in B's pool.
   if (handover === 'connections' && suspect.address !== sender.address) return false;
-  // A request that names the current owner can only be late if A had the same one, such as `1`.
+  // A request that names the current owner can only be lapsed if A had the same one, such as `1`.
   return !isNamed || suspect.owner === lease.value;
 }
 

@@ -7,7 +7,7 @@ import { copyMembers, isHeldBy, scoreIn, writeLevel } from './levels.ts';
 import { idOf, ownerHolds, type View, type VoteMask } from './vote-mask.ts';
 import { findOutcomes, type Outcome } from './vote-outcome.ts';
 import { isVoteRecord, storeTally } from './vote-record.ts';
-import { exceeds, isHold, isSameLevel, mayBeLate, mustHaveVote } from './votes.ts';
+import { exceeds, isHold, isSameLevel, mayBeOutdated, mustHaveVote } from './votes.ts';
 
 /*
  * A ballot is one finished run of a request. `counting-votes.ts` asks it whether the run may stand,
@@ -85,7 +85,7 @@ export class Ballot {
   }
 
   /** Returns the keys that the run has acquired, if its owner may have finished with them. */
-  findLate(): ReadonlySet<ByteString> | undefined {
+  findOutdated(): ReadonlySet<ByteString> | undefined {
     const { request, arrival } = this.#mask;
     return this.#findIds((outcome) => {
       if (!hasAcquired(outcome)) return false;
@@ -93,7 +93,7 @@ export class Ballot {
       // node-redlock 5 never acquires after a release, so this request is older than the release.
       if (request.library === 'one-hold') return votes.isReleased;
       // Redsync has released through nodes 1 and 2, and its SET NX only now arrives through node 3.
-      return mayBeLate(votes, arrival);
+      return mayBeOutdated(votes, arrival);
     });
   }
 

@@ -46,7 +46,7 @@ export const FLUSHES_LIST = ownError(
   `ERR the Redlock port doesn't flush the lease of a Redlock list; ${USE_DATABASES}`,
 );
 
-export const LATE = ownError(
+export const OUTDATED = ownError(
   'late',
   'TRYAGAIN the lock was not acquired, because this request may be older than its release',
 );
@@ -57,7 +57,7 @@ const refusals: ReadonlySet<Reply> = new Set([
   OTHER_PORT,
   OWNER_NOT_NAMED,
   FLUSHES_LIST,
-  LATE,
+  OUTDATED,
 ]);
 
 export function isPortRefusal(reply: Reply): reply is ErrorReply {

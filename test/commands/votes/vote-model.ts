@@ -312,7 +312,7 @@ function runOnCluster(
   }
   const acquires = kind === 'set' || kind === 'script';
   const isRefused =
-    (acquires && !hasVote && rule.mayBeLate(votes, arrival)) ||
+    (acquires && !hasVote && rule.mayBeOutdated(votes, arrival)) ||
     (kind === 'extend' && !hasVote && (!isHeld || rule.mustHaveVote(votes, arrival))) ||
     (kind === 'release' && !isHeld && !rule.awaitsRelease(votes, arrival));
   if (isRefused) return [false, cluster];
