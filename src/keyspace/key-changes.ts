@@ -1,12 +1,9 @@
-import {
-  type ChangedElements,
-  findChangedElements,
-} from '../keyspace/collections/changed-elements.ts';
-import { isKeyEffect, keyOf } from '../keyspace/effect.ts';
-import type { Intent } from '../keyspace/effect-recorder.ts';
-import type { Keyspace } from '../keyspace/keyspace.ts';
-import { type Lease, NEVER } from '../keyspace/lease.ts';
-import { isInternalRecord } from '../keyspace/reserve.ts';
+import { type ChangedElements, findChangedElements } from './collections/changed-elements.ts';
+import { isKeyEffect, keyOf } from './effect.ts';
+import type { Intent } from './effect-recorder.ts';
+import type { Keyspace } from './keyspace.ts';
+import { type Lease, NEVER } from './lease.ts';
+import { isInternalRecord } from './reserve.ts';
 
 /*
  * Sums up the effects of the request that has just run, so that the rule for late commands treats
