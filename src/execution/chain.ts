@@ -31,10 +31,10 @@ export abstract class Chain implements Worker {
   longRunCount = 0;
   readonly chainSet: ChainSet;
   /**
-   * The committed index at which a request of this chain last ran without being late. Its client
-   * was still waiting then, so the delay of a later request hasn't begun before.
+   * The committed index at which a request of this chain last ran while its client was still
+   * waiting. No node has delayed a later request before that.
    */
-  sinceIndex = 0;
+  awaitedIndex = 0;
   #first: Request | undefined = undefined;
   #last: Request | undefined = undefined;
   #next: Request | undefined = undefined;
@@ -131,9 +131,9 @@ export abstract class Chain implements Worker {
     if (request.state === 'answered' && from !== 'new') this.#remove(request);
   }
 
-  /** See `sinceIndex`. */
-  noteInTime(index: number): void {
-    if (index > this.sinceIndex) this.sinceIndex = index;
+  /** See `awaitedIndex`. */
+  noteAwaited(index: number): void {
+    if (index > this.awaitedIndex) this.awaitedIndex = index;
   }
 
   /** Called once the connection has written the reply to a request. */

@@ -6,6 +6,7 @@ import { changesOf, flushesOf, isShortened, type KeyChange } from '../keyspace/k
 import { isInteger, kindOf } from '../keyspace/key-kind.ts';
 import type { Keyspace } from '../keyspace/keyspace.ts';
 import type { Late, Meanwhile, Run } from '../partition/recent-writes.ts';
+import { findLateMark } from '../policies/late/delay.ts';
 import { type ErrorReply, ownError } from '../resp/reply.ts';
 import * as redisson from '../workarounds/redisson.ts';
 import type { PartitionContext } from './partition-map.ts';
@@ -53,15 +54,15 @@ export function applyLateRule(
   firstEffect: number,
 ): ErrorReply | undefined {
   const { partition, keyspace } = context;
-  if (!request.isLate || partition.writes === undefined) return undefined;
-  if (waitsForOthers(request)) return undefined;
+  const late = findLate(request);
+  if (late === undefined || partition.writes === undefined) return undefined;
+  if (waitsForOthers(request, late)) return undefined;
   const changes = changesOf(keyspace, firstEffect);
-  const late = lateOf(request);
   const drop = (refusal: ErrorReply): ErrorReply => {
     partition.writes?.noteDropped(late, changes, openIndexOf(context));
     return refusal;
   };
-  if (acquiresAfterHangUp(request, changes, keyspace)) return drop(ABANDONED);
+  if (acquiresAfterHangUp(late, changes, keyspace)) return drop(ABANDONED);
   const meanwhile = partition.writes.during(late, openIndexOf(context));
   if (flushesNewerWrite(flushesOf(keyspace, firstEffect), meanwhile)) return drop(OVERTAKEN);
   if (changes.some((change) => isOvertaken(change, meanwhile))) return drop(OVERTAKEN);
@@ -76,12 +77,12 @@ export function noteRun(context: PartitionContext, request: Request, firstEffect
   if (partition.writes === undefined) return;
   const run = runOf(context, request, firstEffect);
   if (keyspace.effectCount > firstEffect) partition.writes.noteRun(run);
-  request.ranIndex = run.index;
+  request.delay.ranIndex = run.index;
 }
 
 /** A client that still waits in `BLPOP` or `KLOCK … WAIT` wants to follow the writes of others. */
-function waitsForOthers({ mayWait, isAbandoned }: Request): boolean {
-  return mayWait && !isAbandoned;
+function waitsForOthers({ mayWait }: Request, { hasHungUp }: Late): boolean {
+  return mayWait && !hasHungUp;
 }
 
 /**
@@ -90,13 +91,13 @@ function waitsForOthers({ mayWait, isAbandoned }: Request): boolean {
  * free key, which looks like a new lock.
  */
 function acquiresAfterHangUp(
-  request: Request,
+  late: Late,
   changes: readonly KeyChange[],
   keyspace: Keyspace,
 ): boolean {
   // A further Redlock vote may change only the record of the votes.
   const hasResult = changes.length > 0 || keyspace.hasIntent('vote');
-  return request.isAbandoned && hasResult && changes.every(takesFreeLock);
+  return late.hasHungUp && hasResult && changes.every(takesFreeLock);
 }
 
 /** An old FLUSHDB would end every lease that has begun since. */
@@ -188,7 +189,7 @@ function elementsSetBy({ after, elements }: KeyChange): readonly ByteString[] {
 }
 
 function runOf(context: PartitionContext, request: Request, firstEffect: number): Run {
-  const late = request.isLate ? lateOf(request) : undefined;
+  const late = findLate(request);
   return { firstEffect, index: openIndexOf(context), commands: commandsOf(request.work), late };
 }
 
@@ -197,7 +198,9 @@ function openIndexOf({ partition, keyspace }: PartitionContext): number {
   return partition.raft.lastIndex + (keyspace.effectCount > 0 ? 1 : 0);
 }
 
-function lateOf({ nodeId, work, delayIndex, isAbandoned }: Request): Late {
-  const connection = `${nodeId} ${'caller' in work ? work.caller.peerAddress : ''}`;
-  return { connection, sinceIndex: delayIndex, hasHungUp: isAbandoned };
+function findLate(request: Request): Late | undefined {
+  const mark = findLateMark(request);
+  if (mark === undefined) return undefined;
+  const { nodeId, work } = request;
+  return { ...mark, connection: `${nodeId} ${'caller' in work ? work.caller.peerAddress : ''}` };
 }

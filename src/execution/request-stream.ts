@@ -5,13 +5,15 @@ import { limits } from '../base/limits.ts';
 import type { WaitClock } from '../partition/log-clock.ts';
 import { UnloggedReplies } from '../partition/receipts.ts';
 import { type Loss, NO_LEADER } from '../partition/waiter.ts';
+import { awaitsPrevious } from '../policies/late/delay.ts';
 import { type ErrorReply, NONE } from '../resp/reply.ts';
 import { busyRunCount, type Turn } from '../scheduler/turn.ts';
 import { type Admission, Chain, ChainSet } from './chain.ts';
 import { type Execution, TOO_MANY_SLOW } from './execution.ts';
-import type { PartitionRoll, PeerPort, PeerRequest, ResponseBody } from './forwarding-protocol.ts';
+import type { PeerPort, PeerRequest, ResponseBody } from './forwarding-protocol.ts';
 import type { PartitionContext } from './partition-map.ts';
 import { findCommand, Request, type RequestState } from './request.ts';
+import type { PartitionRoll } from './roll-call.ts';
 import type { ScriptGate } from './script-gate.ts';
 import { NOT_REPORTED, type Work } from './work.ts';
 
@@ -44,16 +46,15 @@ export interface Origin {
 /** The counterpart of a request that another node has sent. */
 class ReceivedRequest extends Request {
   readonly received: PeerRequest;
+  readonly id: number;
 
   constructor(received: PeerRequest, { commands }: PartitionContext, sender: UnloggedReplies) {
-    const { work, id, sequence } = received;
-    super(work, findCommand(work, commands));
+    const { work, id, sequence, ticket, late } = received;
+    super(work, findCommand(work, commands), { sender, id, previousId: sequence.previousId });
     this.received = received;
     this.id = id;
-    this.ticket = received.ticket;
-    this.receipt = { sender, id, previousId: sequence.previousId };
-    this.isLate = received.delayIndex !== undefined;
-    this.sinceIndex = received.delayIndex ?? 0;
+    if (ticket !== undefined) this.allowWait(ticket);
+    if (late !== undefined) this.delay.adopt(late);
   }
 }
 
@@ -77,7 +78,7 @@ export class RequestStream {
   /** The same for answered requests whose successors may have to be returned. */
   readonly #answered = new ChurnMap<number, ReceivedChain>();
   /** The unanswered requests that may wait, by `requestId`. */
-  readonly #waits = new ChurnMap<ByteString, Request>();
+  readonly #waits = new ChurnMap<ByteString, ReceivedRequest>();
   /** The latest `RequestSequence.oldestId`, and the id of the latest barrier. */
   #oldestId = 0;
   #barrierId = 0;
@@ -125,10 +126,8 @@ export class RequestStream {
     const byId = new Map(late.map((each) => [each.id, each]));
     for (const { next } of this.chainSet.backlog) {
       for (let request = next; request !== undefined; request = request.next) {
-        const found = byId.get(request.id);
-        if (found === undefined || request.state !== 'queued') continue;
-        request.markLate(found.isAbandoned);
-        request.sinceIndex = found.delayIndex;
+        const mark = byId.get(asReceived(request).id);
+        if (mark !== undefined && request.state === 'queued') request.delay.adopt(mark);
       }
     }
   }
@@ -139,7 +138,7 @@ export class RequestStream {
     for (const request of this.chainSet.findOverdue(nowMs, nowMs + limits.leaderWaitMs)) {
       // A request without a deadline is sent again.
       if (request.hasDeadline) request.finish(NO_LEADER);
-      else this.#leave(request, { kind: 'lost' });
+      else this.#leave(asReceived(request), { kind: 'lost' });
     }
     for (const id of this.#answered.keys()) if (id < this.#oldestId) this.#answered.delete(id);
     if (nowMs - this.#renewedMs < limits.delayNoticeMs) return;
@@ -162,7 +161,7 @@ export class RequestStream {
     if ('caller' in work) {
       if (request.id < this.#awaitedId && !request.mayWait) return this.#leave(request, undefined);
       if (!this.#origin.checkRoll()) return 'leader';
-      if (request.awaitsPrevious) return 'room';
+      if (awaitsPrevious(request)) return 'room';
     }
     // The end of a wait has its own chain, but must follow the request that it names.
     const target = work.kind === 'end-wait' ? this.#waits.get(work.requestId) : undefined;
@@ -186,11 +185,13 @@ export class RequestStream {
   }
 
   /** Sends the answers that follow from the state of a request. */
-  noteChange(chain: ReceivedChain, request: Request, withheldBytes: number): void {
-    const { id, state, ticket, reply, micros, work } = request;
+  noteChange(chain: ReceivedChain, request: ReceivedRequest, withheldBytes: number): void {
+    const { id, state } = request;
     this.#origin.withheldBytes += withheldBytes;
-    if (state === 'parked' && ticket !== undefined) this.#answer(id, { kind: 'parked', ticket });
+    const ticket = state === 'parked' ? request.ticket : undefined;
+    if (ticket !== undefined) this.#answer(id, { kind: 'parked', ticket });
     if (state !== 'answered') return;
+    const { reply, micros, work } = request;
     this.#chains.delete(id);
     if (chain.mayReturn) this.#answered.set(id, chain);
     if (request.mayWait && work.kind === 'command' && this.#waits.get(work.requestId) === request) {
@@ -200,7 +201,7 @@ export class RequestStream {
     if (reply === NONE) return;
     if (reply.kind === 'error') this.#reportError(reply, work);
     const scriptsIndex = this.#options.gate.ownIndex;
-    const { sinceIndex } = chain;
+    const sinceIndex = chain.awaitedIndex;
     this.#answer(id, { kind: 'done', reply, micros, scriptsIndex, sinceIndex });
   }
 
@@ -217,7 +218,7 @@ export class RequestStream {
   }
 
   /** Whether the request must not run, because its node may already have sent it again. */
-  #isAbandoned({ id, mayWait }: Request): boolean {
+  #isAbandoned({ id, mayWait }: ReceivedRequest): boolean {
     return !this.#origin.isCurrent || id < this.#barrierId || (id < this.#oldestId && !mayWait);
   }
 
@@ -227,14 +228,14 @@ export class RequestStream {
     return !failed && raft.isLeader && raft.term === received.term;
   }
 
-  #refuse(request: Request): 'left' {
+  #refuse(request: ReceivedRequest): 'left' {
     const { id, raft } = this.#context.partition;
     const leader = this.#options.cluster.leaderOf(id) ?? 0;
     return this.#leave(request, { kind: 'refused', term: raft.term, leader });
   }
 
   /** Ends a request without a reply. */
-  #leave(request: Request, answer: ResponseBody | undefined): 'left' {
+  #leave(request: ReceivedRequest, answer: ResponseBody | undefined): 'left' {
     request.finish(NONE);
     if (answer !== undefined) this.#answer(request.id, answer);
     return 'left';
@@ -278,7 +279,7 @@ class ReceivedChain extends Chain {
     return id >= this.#returnedId;
   }
 
-  override noteChange(request: Request, from: RequestState, addedReplyBytes: number): void {
+  override noteChange(request: ReceivedRequest, from: RequestState, addedReplyBytes: number): void {
     super.noteChange(request, from, addedReplyBytes);
     const { id, state, replyBytes } = request;
     if (state === 'parked') this.#parkedId = Math.min(this.#parkedId, id);

@@ -3,6 +3,7 @@ import type { CommandTable } from '../commands/command.ts';
 import type { FailedCall } from '../commands/context.ts';
 import type { ReceiptOrder } from '../partition/receipts.ts';
 import type { Loss, Waiter } from '../partition/waiter.ts';
+import { Delay } from '../policies/late/delay.ts';
 import { type ErrorReply, NONE, type Reply, replyBytes } from '../resp/reply.ts';
 import type { Chain } from './chain.ts';
 import { isPartitionCommand, type PartitionCommand } from './partition-map.ts';
@@ -43,6 +44,17 @@ export type RequestState =
 /** Turns the leader's reply into the client's. Must call `next` once, now or later. */
 export type Step = (reply: Reply, next: (reply: Reply) => void) => void;
 
+/** The wait of a client of this node. Only `ClientWaits` uses it. */
+export interface ClientWait {
+  /** How long it may last, and when that time is over. */
+  readonly ms: number;
+  endMs: number | undefined;
+  /** Whether the leader that has parked it was asked to answer now. */
+  isEnding: boolean;
+  /** Whether its leader was asked to forget it. */
+  isCancelled: boolean;
+}
+
 /** The connection that sent a request. */
 interface ErrorReporter {
   reportError(reply: ErrorReply, args: FailedCall['args'], queue: FailedCall['queue']): void;
@@ -59,36 +71,12 @@ export class Request implements Waiter {
   /** The time of arrival by the clock of `Turn`, and the time of failure by the `WaitClock`. */
   arrivalMicros = 0;
   deadlineMs = 0;
-  /** See `Share.earliestMs`. */
-  earliestMs = 0;
-  /** The writes up to this log index are older than its delay, if it has one. */
-  sinceIndex = 0;
-  /** Whether its client may have continued through another node; see `routing/pauses.ts`. */
-  isLate = false;
-  /** The index of an entry that follows or contains its run on this node. */
-  ranIndex = 0;
-  /** The id with which it was last sent to a leader, or received from another node. */
-  id = 0;
-  /** Set if its reply must be recoverable from the log. */
-  receipt: ReceiptOrder | undefined = undefined;
-  /** Set if the command may wait for its keys. It is `NEW_TICKET` until a leader has parked it. */
-  ticket: Ticket | undefined = undefined;
-  /** How long it may wait, and when that time is over. Only `ClientWaits` changes them. */
-  waitMs = 0;
-  waitEndMs: number | undefined = undefined;
-  /** Whether the leader that has parked it was asked to answer now. */
-  isEnding = false;
-  /** Whether its leader was asked to forget it. */
-  isCancelled = false;
-  /** Whether it has run on this node or was sent. */
-  wasTried = false;
   /** Whether an attempt may have taken effect, although its reply is unknown. */
   mayHaveRun = false;
   /** Whether it has run out of its trial, so that it runs with the whole time limit. */
   isSlow = false;
   /** Whether it was rolled back because there was no room for its large reply. */
   needsRoom = false;
-  isEarly = false;
   /** How long it ran, plus the estimated time to store its changes. */
   micros = 0;
   /** Whether its connection still has to write its reply; see `noteWritten`. */
@@ -97,7 +85,15 @@ export class Request implements Waiter {
   readonly command: PartitionCommand | undefined;
   /** The memory that its arguments take. */
   readonly bytes: number;
-  #work: Work | undefined;
+  readonly delay = new Delay();
+  /** Set if its reply must be recoverable from the log. */
+  readonly receipt: ReceiptOrder | undefined;
+  readonly #work: Work | undefined;
+  #sentId = 0;
+  #ticket: Ticket | undefined = undefined;
+  #wait: ClientWait | undefined = undefined;
+  #wasTried = false;
+  #isEarly = false;
   #state: RequestState = 'new';
   #reply: Reply = NONE;
   #replyBytes = 0;
@@ -109,7 +105,8 @@ export class Request implements Waiter {
   #queue: FailedCall['queue'] = undefined;
 
   /** @param work undefined if this node computes the reply, possibly from other requests */
-  constructor(work?: Work, command?: PartitionCommand) {
+  constructor(work?: Work, command?: PartitionCommand, receipt?: ReceiptOrder) {
+    this.receipt = receipt;
     this.command = command;
     this.#work = work;
     this.bytes = work === undefined ? 0 : bytesOfWork(work);
@@ -160,12 +157,12 @@ export class Request implements Waiter {
   }
 
   get mayWait(): boolean {
-    return this.ticket !== undefined;
+    return this.#ticket !== undefined;
   }
 
   /** Whether it is parked, or may be parked next. No later command of its connection may run. */
   get isOpenWait(): boolean {
-    return this.ticket !== undefined && isOpen(this.#state);
+    return this.#ticket !== undefined && isOpen(this.#state);
   }
 
   /**
@@ -173,26 +170,36 @@ export class Request implements Waiter {
    * reach the leader, however long that takes.
    */
   get hasDeadline(): boolean {
-    return this.ticket === undefined && this.work.kind !== 'end-wait';
+    return this.#ticket === undefined && this.work.kind !== 'end-wait';
   }
 
-  /**
-   * Whether it is late, and follows a request that wasn't. It has to wait for that one's answer,
-   * because its own delay begins only then; see `Chain.sinceIndex`.
-   */
-  get awaitsPrevious(): boolean {
-    return this.isLate && this.previous?.isLate === false;
+  /** The id with which it was last sent to a leader. */
+  get sentId(): number {
+    return this.#sentId;
   }
 
-  /** The index after which a write overtakes this request, if it is late. */
-  get delayIndex(): number {
-    return Math.max(this.sinceIndex, this.chain?.sinceIndex ?? 0);
+  /** Set if the command may wait for its keys. It is `NEW_TICKET` until a leader has parked it. */
+  get ticket(): Ticket | undefined {
+    return this.#ticket;
   }
 
-  /** Whether its client has hung up while a node delayed it. */
-  get isAbandoned(): boolean {
-    const { work } = this;
-    return 'caller' in work && work.caller.isAbandoned === true;
+  get wait(): ClientWait {
+    assert(this.#wait !== undefined, 'a client of this node may wait with the request');
+    return this.#wait;
+  }
+
+  /** Whether it has run on this node or was sent. */
+  get wasTried(): boolean {
+    return this.#wasTried;
+  }
+
+  get isEarly(): boolean {
+    return this.#isEarly;
+  }
+
+  allowWait(ticket: Ticket, wait?: ClientWait): void {
+    this.#ticket = ticket;
+    this.#wait = wait;
   }
 
   /** Adds a step between the leader's reply and the client's. Steps run in this order. */
@@ -221,15 +228,6 @@ export class Request implements Waiter {
     if (this.#reply.kind === 'error' && this.isDone) reporter.reportError(this.#reply, args, queue);
   }
 
-  /** A request stays late. Work that no client has sent, such as the end of a wait, never is. */
-  markLate(hasHungUp: boolean): void {
-    const { work } = this;
-    if (!('caller' in work)) return;
-    this.isLate = true;
-    if (!hasHungUp || work.caller.isAbandoned === true) return;
-    this.#work = { ...work, caller: { ...work.caller, isAbandoned: true } };
-  }
-
   /** Queues the request for its first attempt, or for another one after it took no effect. */
   queue(): void {
     assert(this.#state !== 'queued' && !this.isAnswered, 'an unanswered request is queued once');
@@ -238,8 +236,8 @@ export class Request implements Waiter {
 
   send(id: number): void {
     assert(this.#state === 'queued', 'only a queued request is sent');
-    this.id = id;
-    this.wasTried = true;
+    this.#sentId = id;
+    this.#wasTried = true;
     this.#enter('sent', NONE);
   }
 
@@ -248,16 +246,17 @@ export class Request implements Waiter {
     const state = this.#state;
     const isStarting = state === 'queued' || state === 'sent' || state === 'parked';
     assert(isStarting && this.mayWait, 'only a request that may wait is parked');
-    this.ticket = ticket;
-    this.isEnding = false;
-    this.wasTried = true;
+    this.#ticket = ticket;
+    if (this.#wait !== undefined) this.#wait.isEnding = false;
+    this.#wasTried = true;
     this.#enter('parked', reply);
   }
 
   /** Keeps the reply of a run on this node until a partition calls `release` or `lose`. */
-  withhold(reply: Reply): void {
+  withhold(reply: Reply, isEarly = false): void {
     assert(this.#state === 'queued' || this.#state === 'parked', 'a request runs once at a time');
-    this.wasTried = true;
+    this.#wasTried = true;
+    this.#isEarly = isEarly;
     this.#enter('withheld', reply);
   }
 
@@ -270,14 +269,15 @@ export class Request implements Waiter {
     if (this.isAnswered) return;
     assert(this.#state === 'withheld', 'only a withheld request is released');
     // An early reply doesn't wait for the commit.
-    if (!this.isEarly) this.noteCommitted(this.ranIndex);
+    if (!this.#isEarly) this.noteCommitted(this.delay.ranIndex);
     this.finish(this.#reply);
   }
 
-  /** Called when its run is committed at this index; see `Chain.sinceIndex`. */
+  /** Called when its run is committed at this index; see `Chain.awaitedIndex`. */
   noteCommitted(index: number): void {
     // Only commands are judged, so a WATCH doesn't show that its client was still waiting.
-    if (index > 0 && !this.isLate && 'caller' in this.work) this.chain?.noteInTime(index);
+    const wasAwaited = index > 0 && this.delay.state === 'in-time' && 'caller' in this.work;
+    if (wasAwaited) this.chain?.noteAwaited(index);
   }
 
   lose(loss: Loss, reason: string): void {

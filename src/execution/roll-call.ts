@@ -1,5 +1,25 @@
+import type { ByteString } from '../base/byte-string.ts';
 import { timing } from '../base/timing.ts';
-import type { RollAnswer } from './forwarding-protocol.ts';
+import type { LateMark } from '../policies/late/delay.ts';
+
+/** A node's answer to a `RollCall`. It covers all requests that the node has sent before it. */
+export interface RollAnswer {
+  readonly startId: ByteString;
+  /** The id of the call. */
+  readonly id: number;
+  /** The time of the answer, by the monotonic clock of its node. */
+  readonly sentMicros: number;
+  readonly partitions: readonly PartitionRoll[];
+}
+
+export interface PartitionRoll {
+  /** See `RequestSequence.oldestId`. */
+  readonly oldestId: number;
+  readonly late: readonly LateRequest[];
+}
+
+/** A request in flight that is late by now. */
+export type LateRequest = LateMark & { readonly id: number };
 
 /** A call that its node hasn't answered yet. */
 interface OpenCall {
@@ -60,6 +80,52 @@ export class RollCall {
     this.#trustedMicros = pauseMicros + Math.min(...this.#ages);
   }
 }
+
+interface RollAnswersOptions {
+  /** See `Pauses.isSettling`. */
+  readonly isSettling: () => boolean;
+  /** Makes the node read its sockets again, and then end another turn. */
+  readonly beginTurn: () => void;
+  /** Sends the `RollAnswer` to a call. If the link is down, the leader calls again. */
+  readonly answer: (nodeId: number, id: number) => void;
+}
+
+/** The other half of `RollCall`: decides when this node answers the calls of the leaders. */
+export class RollAnswers {
+  readonly #options: RollAnswersOptions;
+  /** The unanswered calls, by the node that has sent them. */
+  readonly #calls = new Map<number, { readonly id: number; pollCount: number }>();
+
+  constructor(options: RollAnswersOptions) {
+    this.#options = options;
+  }
+
+  noteCall(nodeId: number, id: number): void {
+    if (this.#calls.get(nodeId)?.id !== id) this.#calls.set(nodeId, { id, pollCount: 0 });
+  }
+
+  /** Called at the end of each turn, after the barriers for requests that have timed out. */
+  pump(): void {
+    if (this.#calls.size === 0) return;
+    const { isSettling, beginTurn, answer } = this.#options;
+    for (const [nodeId, call] of this.#calls) {
+      if (isSettling() && call.pollCount < pollCountAfterPause) {
+        call.pollCount += 1;
+        beginTurn();
+      } else {
+        answer(nodeId, call.id);
+        this.#calls.delete(nodeId);
+      }
+    }
+  }
+}
+
+/**
+ * After a pause, the node first reads the rest of each connection, and then its end. It needn't
+ * settle, because it has accepted these connections before. A throttled node would otherwise keep
+ * its requests waiting at the leader for several pauses.
+ */
+const pollCountAfterPause = 2;
 
 const pauseMicros = 1_000 * timing.pauseMs;
 

@@ -82,7 +82,6 @@ export class Waiting {
     const request = queue.take(requestId);
     if (request?.state === 'parked') {
       request.withhold(this.#timeoutReplyOf(context, request));
-      request.isEarly = false;
       partition.withhold(request);
     }
     // With keys, the client has disconnected.

@@ -58,8 +58,8 @@ export class ClientWaits {
     if (isFull || this.#bytes + bytes > limits.waitingBytesMax) {
       return request.finish(TOO_MANY_WAITING);
     }
-    request.ticket = NEW_TICKET;
-    request.waitMs = waitMs;
+    const wait = { ms: waitMs, endMs: undefined, isEnding: false, isCancelled: false };
+    request.allowWait(NEW_TICKET, wait);
     this.#requests.add(request);
     this.#bytes += bytes;
     request.addStep((reply, next) => {
@@ -75,16 +75,16 @@ export class ClientWaits {
     for (const request of this.#requests) {
       if (request.isAnswered || request.previous?.isOpenWait === true) continue;
       // Count from the first tick, so that no wait ends early.
-      request.waitEndMs ??= nowMs + request.waitMs;
-      if (request.waitEndMs > nowMs) {
+      request.wait.endMs ??= nowMs + request.wait.ms;
+      if (request.wait.endMs > nowMs) {
         if (chainOf(request).share?.isLeaving !== true) continue;
-        request.waitEndMs = nowMs;
+        request.wait.endMs = nowMs;
         replaceTimeout(request, NONE);
       }
       // The deadline moves while the request waits for anything but a leader.
       const isOverdue =
-        Math.max(request.waitEndMs + limits.leaderWaitMs, request.deadlineMs) <= nowMs;
-      const mayAsk = request.state === 'parked' && !request.isEnding;
+        Math.max(request.wait.endMs + limits.leaderWaitMs, request.deadlineMs) <= nowMs;
+      const mayAsk = request.state === 'parked' && !request.wait.isEnding;
       // Most of these waits are already ending: their leader has been asked to answer.
       if (!mayAsk && !isOverdue) continue;
       if (this.#turn.isOver) return this.#turn.enqueue(this.#overdue);
@@ -103,9 +103,9 @@ export class ClientWaits {
    */
   end(request: Request, reply?: Reply): boolean {
     const { nowMs } = this.#clock;
-    if (!request.isOpenWait || (request.waitEndMs ?? Number.POSITIVE_INFINITY) <= nowMs)
+    if (!request.isOpenWait || (request.wait.endMs ?? Number.POSITIVE_INFINITY) <= nowMs)
       return false;
-    request.waitEndMs = nowMs;
+    request.wait.endMs = nowMs;
     if (reply !== undefined) replaceTimeout(request, reply);
     if (request.state === 'parked') askToAnswer(request);
     return true;
@@ -131,8 +131,8 @@ export class ClientWaits {
    * have acquired. The later requests of its connection must not run without it.
    */
   cancel(request: Request): void {
-    if (request.isCancelled) return;
-    request.isCancelled = true;
+    if (request.wait.isCancelled) return;
+    request.wait.isCancelled = true;
     if (request.isOpenWait) this.#dropAfter(request);
     const { inFlight } = queueOf(request);
     if (!request.isAnswered) inFlight.giveUp(request, () => request.finish(NONE));
@@ -172,14 +172,14 @@ export class ClientWaits {
     const { context, inFlight } = queueOf(request);
     inFlight.giveUp(request, () => timeOut(context, request, request.wasTried), this.#clock.nowMs);
     // The client knows that it may have got the lock, so it must not lose it later.
-    request.isCancelled = true;
+    request.wait.isCancelled = true;
     if (request.wasTried) tellLeader(request, []);
   }
 }
 
 /** If leadership moves first, the next leader parks it again, and `endOverdue` repeats this. */
 function askToAnswer(request: Request): void {
-  request.isEnding = true;
+  request.wait.isEnding = true;
   tellLeader(request, []);
 }
 

@@ -102,7 +102,7 @@ export class InFlight {
   /** Returns the sequence for the request that is sent next, with this id. */
   sequenceOf(id: number, { previous }: Request): RequestSequence {
     const oldestId = this.#sentByAge.oldest?.id ?? id;
-    return { previousId: previous?.id ?? 0, oldestId, isBarrier: false };
+    return { previousId: previous?.sentId ?? 0, oldestId, isBarrier: false };
   }
 
   add(request: Request, id: number, route: Route): void {
@@ -186,7 +186,7 @@ export class InFlight {
    *   after the next request.
    */
   giveUp(request: Request, answer: () => void, nowMs?: number): void {
-    const attempt = this.#find(request.id);
+    const attempt = this.#find(request.sentId);
     const { next } = request;
     if (attempt !== undefined) {
       if (request.state === 'parked' || attempt.answer !== undefined) this.#remove(attempt);
@@ -365,7 +365,7 @@ export class InFlight {
   /** Finishes the request and those that follow it in its chain, as far as they have answers. */
   #finishAnswered(first: Request | undefined): void {
     for (let request = first; request !== undefined && request.previous === undefined; ) {
-      const attempt = this.#find(request.id);
+      const attempt = this.#find(request.sentId);
       if (attempt?.answer === undefined || request.isAnswered) return;
       const { next } = request;
       this.#remove(attempt);

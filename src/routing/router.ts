@@ -11,6 +11,7 @@ import {
   decodeRequest,
   decodeResponse,
   decodeRollAnswer,
+  encodeRollAnswer,
   isRollAnswer,
   NO_PEERS,
   type PeerPort,
@@ -22,6 +23,7 @@ import {
 } from '../execution/partition-map.ts';
 import { Request } from '../execution/request.ts';
 import { RequestReceiver } from '../execution/request-receiver.ts';
+import { RollAnswers } from '../execution/roll-call.ts';
 import { ScriptGate } from '../execution/script-gate.ts';
 import { type CommandWork, copyOfCaller, NOT_REPORTED } from '../execution/work.ts';
 import { cancellableIdOf, sessionIdOf } from '../keyspace/grant.ts';
@@ -38,7 +40,6 @@ import { LeaderRoutes } from './leader-routes.ts';
 import { chooseReply, findOwnReplies, sessionContextOf } from './own-replies.ts';
 import { Pauses } from './pauses.ts';
 import { retryPolicyOf } from './retry-policy.ts';
-import { RollAnswers } from './roll-answers.ts';
 import type { Client, Share, SharePool } from './share.ts';
 import { Transaction } from './transaction.ts';
 
@@ -114,7 +115,15 @@ export class Router {
     this.#gate = gate;
     this.#queues = partitions.all.map((context) => new ForwardQueue(context, sending));
     this.#receiver = new RequestReceiver(parts);
-    this.#rollAnswers = new RollAnswers({ ...options, ...sending, queues: this.#queues });
+    this.#rollAnswers = new RollAnswers({
+      isSettling: () => this.isSettling,
+      beginTurn: options.beginTurn,
+      answer: (nodeId, id) => {
+        const answer = { startId: cluster.startId, id, sentMicros: Math.floor(turn.nowMicros) };
+        const rolls = this.#queues.map((queue) => queue.rollOf(nodeId));
+        cluster.sendRequest(nodeId, encodeRollAnswer({ ...answer, partitions: rolls }));
+      },
+    });
     this.#rounds = new DoctorRounds(partitions.data, this.#execution.containment, (context, args) =>
       this.#ask(context, args),
     );

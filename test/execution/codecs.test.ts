@@ -176,7 +176,7 @@ test('a decoded response equals the encoded one', () => {
 });
 
 test('a late request and the answer to a roll call keep their indexes', () => {
-  const late = [{ id: 7, delayIndex: 2 ** 40, isAbandoned: true }];
+  const late = [{ id: 7, sinceIndex: 2 ** 40, hasHungUp: true }];
   const answer = {
     startId: 'start',
     id: 2 ** 50,
@@ -186,9 +186,10 @@ test('a late request and the answer to a roll call keep their indexes', () => {
   const bytes = encodeRollAnswer(answer);
   expect([isRollAnswer(bytes), decodeRollAnswer(bytes)]).toEqual([true, answer]);
   fc.assert(
-    fc.property(request, fc.nat(), (each, delayIndex) => {
-      const body = encodeRequest({ ...each, startId: 'start', delayIndex });
-      expect([isRollAnswer(body), decodeRequest(body).delayIndex]).toEqual([false, delayIndex]);
+    fc.property(request, fc.nat(), fc.boolean(), (each, sinceIndex, isGone) => {
+      const late = { sinceIndex, hasHungUp: isGone && 'caller' in each.work };
+      const body = encodeRequest({ ...each, startId: 'start', late });
+      expect([isRollAnswer(body), decodeRequest(body).late]).toEqual([false, late]);
     }),
   );
 });

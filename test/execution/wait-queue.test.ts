@@ -57,7 +57,7 @@ function msToQueue(sequences: readonly number[], wrap = (request: Request) => re
       { kind: 'command', caller: NOT_REPORTED, db: 0, requestId, args },
       klock,
     );
-    request.ticket = { term: 6, sequence, sinceMs: 1 };
+    request.allowWait({ term: 6, sequence, sinceMs: 1 });
     queue.add(wrap(request) as WaitingRequest);
   }
   const takenMs = performance.now() - startMs;

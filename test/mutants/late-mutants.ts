@@ -57,7 +57,7 @@ export const lateMutants: readonly Mutant[] = [
   }),
   simulated('roll-answer-ignored', 'a request cannot become late once its node has sent it', 3, {
     file: 'src/execution/request-stream.ts',
-    from: 'request.markLate(found.isAbandoned);',
+    from: 'request.delay.adopt(mark);',
     to: ';',
   }),
   compared('own-pause-forgotten', 'a frozen node dates a command by the time that it reads it', 1, {
@@ -172,7 +172,7 @@ export const lateMutants: readonly Mutant[] = [
   }),
   locked('hung-up-client-locks', 'a client that has hung up gets a free lock', 1, {
     file: rule,
-    from: 'request.isAbandoned && hasResult',
+    from: 'late.hasHungUp && hasResult',
     to: 'false',
   }),
   locked('hung-up-store-dropped', 'a plain SET is dropped because its client has hung up', 1, {

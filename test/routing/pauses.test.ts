@@ -1,8 +1,7 @@
-import { expect, test, vi } from 'vitest';
+import { expect, test } from 'vitest';
 import { timing } from '../../src/base/timing.ts';
-import type { Request } from '../../src/execution/request.ts';
+import { Delay } from '../../src/policies/late/delay.ts';
 import { Pauses } from '../../src/routing/pauses.ts';
-import type { Share } from '../../src/routing/share.ts';
 
 /** Returns a node that has just resumed, and never gets to the end of its new connections. */
 function resume() {
@@ -17,11 +16,11 @@ function resume() {
   const receive = () => {
     nowMs += 1;
     const arrivalMicros = 1_000 * nowMs;
-    const request = { earliestMs: 0, markLate: vi.fn() };
+    const request = { delay: new Delay(), work: { caller: {} } };
     const share = { hasHungUp: false };
     const admit = () => {
       if (pauses.holdsBack(arrivalMicros, 1_000 * nowMs)) return false;
-      pauses.judge(request as unknown as Request, share as Share, nowMs);
+      pauses.judge(request, share, nowMs);
       return true;
     };
     return { request, share, admit };
@@ -45,7 +44,7 @@ test.each([
   tick(gapMs);
   expect([staying.admit(), leaving.admit()]).toEqual([true, true]);
   expect(staying.request.markLate).not.toHaveBeenCalledWith(true);
-  expect(leaving.request.markLate).toHaveBeenCalledWith(true);
+  expect(leaving.request.delay.state).toBe('abandoned');
 });
 
 test('a flood of connections delays no request after 600 ticks', () => {

@@ -17,7 +17,16 @@ interface Layer {
   readonly pure: boolean;
 }
 
-const belowScheduler = ['base', 'resp', 'raft', 'keyspace', 'doctor', 'commands', 'partition'];
+const belowScheduler = [
+  'base',
+  'resp',
+  'raft',
+  'keyspace',
+  'doctor',
+  'commands',
+  'policies',
+  'partition',
+];
 const belowRouting = [...belowScheduler, 'scheduler', 'execution'];
 const belowCluster = [...belowScheduler, 'store', 'transport'];
 const belowNode = [
@@ -45,7 +54,23 @@ export const layers: Readonly<Record<string, Layer>> = {
     mayImport: ['base', 'resp', 'keyspace', 'script', 'doctor', 'workarounds'],
     pure: true,
   },
-  partition: { mayImport: ['base', 'resp', 'raft', 'keyspace', 'doctor', 'commands'], pure: true },
+  policies: {
+    mayImport: [
+      'base',
+      'resp',
+      'raft',
+      'keyspace',
+      'doctor',
+      'commands',
+      'workarounds',
+      'script/known-scripts.ts',
+    ],
+    pure: true,
+  },
+  partition: {
+    mayImport: ['base', 'resp', 'raft', 'keyspace', 'doctor', 'commands', 'policies'],
+    pure: true,
+  },
   scheduler: { mayImport: ['base', 'resp', 'commands'], pure: true },
   execution: { mayImport: [...belowScheduler, 'scheduler', 'workarounds'], pure: true },
   routing: { mayImport: belowRouting, pure: true },

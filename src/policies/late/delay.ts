@@ -1,0 +1,68 @@
+/*
+ * The rule for late commands: a request that a node has delayed must not undo what its client has
+ * done since through another node (docs/design/forwarding.md#late-commands).
+ *
+ *   the client's node   `routing/forward-queue.ts` dates each request, and `pauses.ts` marks it
+ *   the link            `roll-call.ts` updates the marks of the requests that a leader has queued
+ *   the leader          `lateness.ts` drops a late request if `recent-writes.ts` shows a conflict;
+ *                       `policies/hooks.ts` calls both
+ */
+
+/**
+ * A request never returns to an earlier state.
+ *
+ *   in-time     its client is still waiting for it, as far as this node knows
+ *   late        its client may have continued through another node
+ *   abandoned   it is late, and its client has hung up
+ */
+type DelayState = 'in-time' | 'late' | 'abandoned';
+
+/** The delay of a late request, as its node reports it to the leader. */
+export interface LateMark {
+  /** The writes up to this log index are older than the delay. */
+  readonly sinceIndex: number;
+  readonly hasHungUp: boolean;
+}
+
+/** All that the rule stores about one request. */
+export class Delay {
+  state: DelayState = 'in-time';
+  /** See `Share.earliestMs`. */
+  earliestMs = 0;
+  /** The highest committed index that the client's node knew at that time. */
+  sinceIndex = 0;
+  /** The index of an entry that follows or contains its run on this node. */
+  ranIndex = 0;
+
+  markLate(hasHungUp: boolean): void {
+    if (this.state !== 'abandoned') this.state = hasHungUp ? 'abandoned' : 'late';
+  }
+
+  adopt({ sinceIndex, hasHungUp }: LateMark): void {
+    this.markLate(hasHungUp);
+    this.sinceIndex = sinceIndex;
+  }
+}
+
+/** A request, and its place among those of its connection. */
+export interface DelayedRequest {
+  readonly delay: Delay;
+  readonly previous: DelayedRequest | undefined;
+  /** See `Chain.awaitedIndex`. */
+  readonly chain: { readonly awaitedIndex: number } | undefined;
+}
+
+/** Returns undefined unless the request is late. */
+export function findLateMark({ delay, chain }: DelayedRequest): LateMark | undefined {
+  if (delay.state === 'in-time') return undefined;
+  const sinceIndex = Math.max(delay.sinceIndex, chain?.awaitedIndex ?? 0);
+  return { sinceIndex, hasHungUp: delay.state === 'abandoned' };
+}
+
+/**
+ * Returns whether a late request follows one that is in time. It has to wait for that one's answer,
+ * because its own delay begins only then.
+ */
+export function awaitsPrevious({ delay, previous }: DelayedRequest): boolean {
+  return delay.state !== 'in-time' && previous?.delay.state === 'in-time';
+}
