@@ -513,6 +513,9 @@ export function keyUsesOf(
   return [keyUse ?? (flags.includes('write') ? 'RW access update' : 'RO access')];
 }
 
+/** A command that runs in one partition, or in each of them. */
+export type PartitionCommand = Exclude<Command, { readonly runs: 'container' | 'session' }>;
+
 /** Returns what a call means for a lock. */
 export function purposeOf(command: CommandInfo, args: readonly ByteString[]): Purpose {
   const { purpose, flags } = command;

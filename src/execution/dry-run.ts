@@ -6,7 +6,7 @@ import { keysOf, purposeOf } from '../commands/command.ts';
 import type { Call, CommandRunner, Intent, Purpose } from '../doctor/call.ts';
 import { hasOwner, ownersOf } from '../doctor/owners.ts';
 import { type Lease, leaseOf } from '../keyspace/lease.ts';
-import type { PartitionContext } from './partition-map.ts';
+import type { PolicyContext } from '../policies/context.ts';
 
 /**
  * Finds out what a request means that names the owner of an expired lease. Each library has its own
@@ -14,9 +14,9 @@ import type { PartitionContext } from './partition-map.ts';
  * again, as a trial that is rolled back: with its keys free, and then with the lease restored.
  */
 export class DryRun implements CommandRunner {
-  readonly #context: PartitionContext;
+  readonly #context: PolicyContext;
 
-  constructor(context: PartitionContext) {
+  constructor(context: PolicyContext) {
     this.#context = context;
   }
 

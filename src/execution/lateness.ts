@@ -5,13 +5,12 @@ import { findHold } from '../keyspace/holders.ts';
 import { changesOf, flushesOf, isShortened, type KeyChange } from '../keyspace/key-changes.ts';
 import { isInteger, kindOf } from '../keyspace/key-kind.ts';
 import type { Keyspace } from '../keyspace/keyspace.ts';
-import type { Late, Meanwhile, Run } from '../partition/recent-writes.ts';
-import { findLateMark } from '../policies/late/delay.ts';
+import type { Late, Meanwhile, RecentWrites } from '../partition/recent-writes.ts';
+import type { PolicyContext } from '../policies/context.ts';
+import { type DelayedRequest, findLateMark } from '../policies/late/delay.ts';
 import { type ErrorReply, ownError } from '../resp/reply.ts';
 import * as redisson from '../workarounds/redisson.ts';
-import type { PartitionContext } from './partition-map.ts';
-import type { Request } from './request.ts';
-import { commandsOf } from './work.ts';
+import { commandsOf, type Work } from './work.ts';
 
 /*
  * Decides which late requests the leader drops. `routing/pauses.ts` decides which ones are late.
@@ -24,6 +23,14 @@ import { commandsOf } from './work.ts';
  * design/forwarding.md#the-leader-decides-what-is-dropped is one function, and
  * `test/execution/lateness.test.ts` has the same rows.
  */
+
+/** A request that has just run on the leader. */
+export interface FinishedRequest extends DelayedRequest {
+  /** The node of its client. */
+  readonly nodeId: number;
+  readonly mayWait: boolean;
+  readonly work: Work;
+}
 
 /** Not `TRYAGAIN`: a library that repeats the command would make it look new. */
 export const OVERTAKEN = ownError(
@@ -49,21 +56,21 @@ const ORPHANED = ownError(
  * @param firstEffect the position of its first effect in the turn
  */
 export function applyLateRule(
-  context: PartitionContext,
-  request: Request,
+  writes: RecentWrites,
+  context: PolicyContext,
+  request: FinishedRequest,
   firstEffect: number,
 ): ErrorReply | undefined {
-  const { partition, keyspace } = context;
   const late = findLate(request);
-  if (late === undefined || partition.writes === undefined) return undefined;
-  if (waitsForOthers(request, late)) return undefined;
+  if (late === undefined || waitsForOthers(request, late)) return undefined;
+  const { keyspace } = context;
   const changes = changesOf(keyspace, firstEffect);
   const drop = (refusal: ErrorReply): ErrorReply => {
-    partition.writes?.noteDropped(late, changes, openIndexOf(context));
+    writes.noteDropped(late, changes, openIndexOf(context));
     return refusal;
   };
   if (acquiresAfterHangUp(late, changes, keyspace)) return drop(ABANDONED);
-  const meanwhile = partition.writes.during(late, openIndexOf(context));
+  const meanwhile = writes.during(late, openIndexOf(context));
   if (flushesNewerWrite(flushesOf(keyspace, firstEffect), meanwhile)) return drop(OVERTAKEN);
   if (changes.some((change) => isOvertaken(change, meanwhile))) return drop(OVERTAKEN);
   if (changes.some((change) => followsDroppedCreation(change, meanwhile))) return drop(ORPHANED);
@@ -72,16 +79,25 @@ export function applyLateRule(
 }
 
 /** Records the writes of a request whose run counts, because they overtake late requests. */
-export function noteRun(context: PartitionContext, request: Request, firstEffect: number): void {
-  const { partition, keyspace } = context;
-  if (partition.writes === undefined) return;
-  const run = runOf(context, request, firstEffect);
-  if (keyspace.effectCount > firstEffect) partition.writes.noteRun(run);
-  request.delay.ranIndex = run.index;
+export function noteRun(
+  writes: RecentWrites,
+  context: PolicyContext,
+  request: FinishedRequest,
+  firstEffect: number,
+): void {
+  const index = openIndexOf(context);
+  request.delay.ranIndex = index;
+  if (context.keyspace.effectCount === firstEffect) return;
+  writes.noteRun({
+    firstEffect,
+    index,
+    commands: commandsOf(request.work),
+    late: findLate(request),
+  });
 }
 
 /** A client that still waits in `BLPOP` or `KLOCK … WAIT` wants to follow the writes of others. */
-function waitsForOthers({ mayWait }: Request, { hasHungUp }: Late): boolean {
+function waitsForOthers({ mayWait }: FinishedRequest, { hasHungUp }: Late): boolean {
   return mayWait && !hasHungUp;
 }
 
@@ -188,17 +204,12 @@ function elementsSetBy({ after, elements }: KeyChange): readonly ByteString[] {
   return after?.type === 'list' ? [] : (elements?.after ?? []);
 }
 
-function runOf(context: PartitionContext, request: Request, firstEffect: number): Run {
-  const late = findLate(request);
-  return { firstEffect, index: openIndexOf(context), commands: commandsOf(request.work), late };
-}
-
 /** Returns the index of the entry that gets the effects of this turn, or of the last entry. */
-function openIndexOf({ partition, keyspace }: PartitionContext): number {
+function openIndexOf({ partition, keyspace }: PolicyContext): number {
   return partition.raft.lastIndex + (keyspace.effectCount > 0 ? 1 : 0);
 }
 
-function findLate(request: Request): Late | undefined {
+function findLate(request: FinishedRequest): Late | undefined {
   const mark = findLateMark(request);
   if (mark === undefined) return undefined;
   const { nodeId, work } = request;

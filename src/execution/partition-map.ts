@@ -3,7 +3,12 @@ import { assert } from '../base/errors.ts';
 import type { Meter } from '../base/meter.ts';
 import { timing } from '../base/timing.ts';
 import { Attempt } from '../commands/attempt.ts';
-import { type Command, type CommandTable, keysOf } from '../commands/command.ts';
+import {
+  type Command,
+  type CommandTable,
+  keysOf,
+  type PartitionCommand,
+} from '../commands/command.ts';
 import type { Caller, Counted, KeyContext, ServerPort, WaitedKey } from '../commands/context.ts';
 import type { Doctor } from '../doctor/doctor.ts';
 import type { Keyspace } from '../keyspace/keyspace.ts';
@@ -12,9 +17,6 @@ import type { Partition } from '../partition/partition.ts';
 import { nodeOf } from '../raft/types.ts';
 import type { PeerPort } from './forwarding-protocol.ts';
 import { type WaitingRequest, WaitQueue } from './wait-queue.ts';
-
-/** A command that runs in one partition, or in each of them. */
-export type PartitionCommand = Exclude<Command, { readonly runs: 'container' | 'session' }>;
 
 export function isPartitionCommand(command: Command | undefined): command is PartitionCommand {
   return command !== undefined && command.runs !== 'session' && command.runs !== 'container';

@@ -6,16 +6,16 @@ import { clusterOf, findRedlockAddress } from '../commands/server/cluster-view.t
 import { isHeldBy, mayBeUnique } from '../commands/votes/levels.ts';
 import { findTally } from '../commands/votes/vote-record.ts';
 import { hasVote } from '../commands/votes/votes.ts';
-import { sameAttemptMs } from '../doctor/copies.ts';
+import { type Copies, sameAttemptMs } from '../doctor/copies.ts';
 import { looksLikeData } from '../doctor/owners.ts';
 import type { RedlockProblem, RedlockReport } from '../doctor/wording.ts';
 import { isExtension, isKeyEffect } from '../keyspace/effect.ts';
 import { holderOf } from '../keyspace/grant.ts';
 import type { Lease } from '../keyspace/lease.ts';
+import type { PolicyContext } from '../policies/context.ts';
 import type { Reply } from '../resp/reply.ts';
-import type { PartitionContext } from './partition-map.ts';
 
-interface LockCommand {
+interface FinishedCommand {
   readonly commandName: ByteString;
   readonly args: readonly ByteString[];
   readonly reply: Reply;
@@ -46,7 +46,11 @@ export class RedlockDetector {
   readonly #repeats = new RecentMap<ByteString, Repeat>(limits.refusedLockCountMax);
 
   /** Called after each command. Returns the lock and the problem, if there is one. */
-  check(context: PartitionContext, command: LockCommand): RedlockReport | undefined {
+  check(
+    context: PolicyContext,
+    command: FinishedCommand,
+    copies: Copies,
+  ): RedlockReport | undefined {
     const { keyspace, caller, db, nodeId, server } = context;
     const { commandName, args, reply, effectCount } = command;
     const keyAt = keyPositions.get(commandName);
@@ -54,7 +58,7 @@ export class RedlockDetector {
     const isRefused = keyspace.effectCount === effectCount;
     if (isRefused ? !mayBeRefusal(reply) : !mayBeRepeat(context, effectCount)) return undefined;
     const key = args[keyAt] ?? '';
-    const lease = keyspace.peek(db, key) ?? findSelected(context, key);
+    const lease = keyspace.peek(db, key) ?? findSelected(context, key, copies);
     if (lease === undefined) return undefined;
     const values = args.slice(Math.max(keyAt + 1, args.length - limits.ownerArgumentCountMax));
     const owner = values.findLast((value) => isHeldBy(lease, value));
@@ -86,12 +90,13 @@ const keyPositions: ReadonlyMap<ByteString, number> = new Map([
 
 /** The script of `@sesamecare-oss/redlock` selects a database, by default 0. */
 function findSelected(
-  { keyspace, doctor, db }: PartitionContext,
+  { keyspace, db }: PolicyContext,
   key: ByteString,
+  copies: Copies,
 ): Lease | undefined {
   const lease = keyspace.peek(0, key);
   // In a list with the databases 0, 1 and 2, that lease is another copy.
-  return lease && doctor.copies.databasesOf(lease).includes(db) ? undefined : lease;
+  return lease && copies.databasesOf(lease).includes(db) ? undefined : lease;
 }
 
 function mayBeRefusal(reply: Reply): boolean {
@@ -99,7 +104,7 @@ function mayBeRefusal(reply: Reply): boolean {
 }
 
 /** Returns whether a command has extended a lease that another connection had acquired. */
-function mayBeRepeat({ keyspace: { effects }, nodeId }: PartitionContext, start: number): boolean {
+function mayBeRepeat({ keyspace: { effects }, nodeId }: PolicyContext, start: number): boolean {
   const last = effects.at(-1);
   if (nodeId === 0 || last === undefined || !isKeyEffect(last) || !isExtension(last)) return false;
   return effects.slice(start).some(({ kind }) => kind === 'actor');
@@ -122,7 +127,7 @@ function isListedAgain(lease: Lease, first: Repeat, second: Repeat): boolean {
 }
 
 function findProblem(
-  { keyspace, caller, nodeId }: PartitionContext,
+  { keyspace, caller, nodeId }: PolicyContext,
   lease: Lease,
   owner: ByteString,
   isRefusedSet: boolean,
@@ -138,11 +143,7 @@ function findProblem(
   return isMixed ? 'client-port' : undefined;
 }
 
-function reportOf(
-  { server }: PartitionContext,
-  lease: Lease,
-  problem: RedlockProblem,
-): RedlockReport {
+function reportOf({ server }: PolicyContext, lease: Lease, problem: RedlockProblem): RedlockReport {
   const voters = clusterOf(server)
     .nodes()
     .filter(({ role }) => role !== 'learner');

@@ -1,5 +1,6 @@
 import type { ByteString } from '../base/byte-string.ts';
 import { limits } from '../base/limits.ts';
+import type { PartitionCommand } from '../commands/command.ts';
 import { digestOf } from '../commands/keys/set-options.ts';
 import { hasOwnerLength, isHeldBy, mayBeUnique } from '../commands/votes/levels.ts';
 import { FLUSHES_LIST, OWNER_NOT_NAMED } from '../commands/votes/port-refusals.ts';
@@ -10,10 +11,9 @@ import { isKeyEffect, keyOf } from '../keyspace/effect.ts';
 import { hasImpliedExpiry, isAcquired } from '../keyspace/grant.ts';
 import { changesOf, isShortened, type KeyChange } from '../keyspace/key-changes.ts';
 import type { Keyspace } from '../keyspace/keyspace.ts';
-import { type Lease, NEVER } from '../keyspace/lease.ts';
+import { type Lease, NEVER, type Place } from '../keyspace/lease.ts';
+import type { PolicyContext } from '../policies/context.ts';
 import { type ErrorReply, ownError, type Reply } from '../resp/reply.ts';
-import type { PartitionCommand, PartitionContext } from './partition-map.ts';
-import type { Place } from './watch-registry.ts';
 
 /*
  * The Redlock port refuses a command that would end or shorten a list's lease without naming its
@@ -34,7 +34,7 @@ export interface PortCall {
 }
 
 /** Runs a command. The caller must roll the request back if `isPortRefusal` accepts the reply. */
-export function runOnRedlockPort(context: PartitionContext, call: PortCall): Reply {
+export function runOnRedlockPort(context: PolicyContext, call: PortCall): Reply {
   const { keyspace, meter } = context;
   const { effectCount } = keyspace;
   let flushesList = false;
@@ -60,11 +60,7 @@ export function abortedBy({ text, reason = 'unsupported' }: ErrorReply): ErrorRe
   return ownError(reason, `EXECABORT Transaction discarded because of: ${text}`);
 }
 
-function weakensUnnamedList(
-  context: PartitionContext,
-  call: PortCall,
-  firstEffect: number,
-): boolean {
+function weakensUnnamedList(context: PolicyContext, call: PortCall, firstEffect: number): boolean {
   const { keyspace, meta, meter } = context;
   if (changesOnlyNamed(keyspace, call, firstEffect)) return false;
   const changes = changesOf(keyspace, firstEffect);
@@ -104,7 +100,7 @@ function changesOnlyNamed(keyspace: Keyspace, { args }: PortCall, firstEffect: n
  * about its lock in further keys, or set the expiry that the members of a sorted set share.
  */
 function isScriptOfHolder(
-  { keyspace, db }: PartitionContext,
+  { keyspace, db }: PolicyContext,
   call: PortCall,
   changes: readonly KeyChange[],
 ): boolean {

@@ -1,12 +1,12 @@
 import { assert } from '../base/errors.ts';
-import type { CommandTable } from '../commands/command.ts';
+import type { CommandTable, PartitionCommand } from '../commands/command.ts';
 import type { FailedCall } from '../commands/context.ts';
 import type { ReceiptOrder } from '../partition/receipts.ts';
 import type { Loss, Waiter } from '../partition/waiter.ts';
 import { Delay } from '../policies/late/delay.ts';
 import { type ErrorReply, NONE, type Reply, replyBytes } from '../resp/reply.ts';
 import type { Chain } from './chain.ts';
-import { isPartitionCommand, type PartitionCommand } from './partition-map.ts';
+import { isPartitionCommand } from './partition-map.ts';
 import { bytesOfWork, type Ticket, type Work } from './work.ts';
 
 /*

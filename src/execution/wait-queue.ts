@@ -3,7 +3,7 @@ import { ChurnMap } from '../base/churn-map.ts';
 import { FatalAssertionError } from '../base/errors.ts';
 import { limits } from '../base/limits.ts';
 import { SortedList } from '../base/sorted-list.ts';
-import { type Command, keysOf } from '../commands/command.ts';
+import { type Command, keysOf, type PartitionCommand } from '../commands/command.ts';
 import type { Counted, WaitedKey } from '../commands/context.ts';
 import {
   type Effect,
@@ -17,7 +17,6 @@ import type { Lease } from '../keyspace/lease.ts';
 import type { Partition } from '../partition/partition.ts';
 import { leaderLost } from '../partition/waiter.ts';
 import { NONE } from '../resp/reply.ts';
-import type { PartitionCommand } from './partition-map.ts';
 import type { Request } from './request.ts';
 import { type CommandWork, NEW_TICKET, type Ticket } from './work.ts';
 

@@ -1,6 +1,7 @@
 import type { ByteString } from '../base/byte-string.ts';
 import { limits } from '../base/limits.ts';
 import { decodeEffects, type Effect, isKeyEffect, keyOf } from '../keyspace/effect.ts';
+import type { Place } from '../keyspace/lease.ts';
 import type { Partition } from '../partition/partition.ts';
 import { indexOf } from '../raft/types.ts';
 import type { WatchStart } from './work.ts';
@@ -9,11 +10,6 @@ import type { WatchStart } from './work.ts';
 export interface Watcher {
   readonly nodeId: number;
   readonly watchId: number;
-}
-
-export interface Place {
-  readonly db: number;
-  readonly key: ByteString;
 }
 
 interface KeyVersion extends Place {

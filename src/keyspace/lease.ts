@@ -51,6 +51,8 @@ export interface Lease {
   readonly grant: PackedGrant;
 }
 
+export type Place = Pick<Lease, 'db' | 'key'>;
+
 /** Creates a lease. Don't spread a lease into `fields` on the path of a command: that is slow. */
 export function leaseOf(fields: Lease): Lease {
   return new LeaseObject(fields, fields, fields.value);

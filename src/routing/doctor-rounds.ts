@@ -4,21 +4,26 @@ import { RecentMap } from '../base/recent-map.ts';
 import type { SessionPort } from '../commands/context.ts';
 import { type ClosedConnection, type Moment, sightHolders } from '../commands/locks/kclients.ts';
 import { encodeReport, type Sighting } from '../doctor/connection-report.ts';
-import type { Containment } from '../execution/containment.ts';
-import type { PartitionContext } from '../execution/partition-map.ts';
+import type { Doctor } from '../doctor/doctor.ts';
+import type { PolicyContext } from '../policies/context.ts';
 import { peersOf } from '../raft/configuration.ts';
 
-/** Runs a command of the node itself on the leader of a partition. */
-type Ask = (context: PartitionContext, args: readonly ByteString[]) => void;
+interface RoundsOptions<Context> {
+  readonly partitions: readonly Context[];
+  /** Runs a command of the node itself on the leader of a partition. */
+  readonly ask: (context: Context, args: readonly ByteString[]) => void;
+  /** Removes the effects from `firstEffect` on; see `execution/containment.ts`. */
+  readonly onBug: (context: Context, thrown: unknown, firstEffect: number) => void;
+}
+
+type DoctorContext = PolicyContext & { readonly doctor: Doctor };
 
 /**
  * Makes the doctors look for stuck locks. Only a holder's own node knows when its connection has
  * closed. The nodes report that once the lock is overdue, so closing a connection sends nothing.
  */
-export class DoctorRounds {
-  readonly #partitions: readonly PartitionContext[];
-  readonly #containment: Containment;
-  readonly #ask: Ask;
+export class DoctorRounds<Context extends DoctorContext> {
+  readonly #options: RoundsOptions<Context>;
   /** By address. */
   readonly #closings = new RecentMap<string, Sighting & ClosedConnection>(
     limits.closedConnectionCountMax,
@@ -27,10 +32,8 @@ export class DoctorRounds {
   readonly #httpClients = new RecentMap<string, true>(limits.closedConnectionCountMax);
   #dueMs = 0;
 
-  constructor(partitions: readonly PartitionContext[], containment: Containment, ask: Ask) {
-    this.#containment = containment;
-    this.#partitions = partitions;
-    this.#ask = ask;
+  constructor(options: RoundsOptions<Context>) {
+    this.#options = options;
   }
 
   noteClosed(session: SessionPort, { nowMs, wallMs }: Moment): void {
@@ -57,7 +60,7 @@ export class DoctorRounds {
     if (nowMs < this.#dueMs) return;
     this.#dueMs = nowMs + limits.stuckRoundMs;
     let open: ReadonlySet<string> | undefined;
-    for (const context of this.#partitions) {
+    for (const context of this.#options.partitions) {
       const { server, partition } = context;
       const sightings = new Map<string, Sighting>();
       for (const address of this.#review(context)) {
@@ -66,11 +69,14 @@ export class DoctorRounds {
         sightings.set(address, open.has(address) ? { kind: 'open' } : last);
       }
       if (sightings.size === 0) continue;
-      this.#ask(context, ['KDOCTOR', ...encodeReport({ nodeId: partition.raft.self, sightings })]);
+      this.#options.ask(context, [
+        'KDOCTOR',
+        ...encodeReport({ nodeId: partition.raft.self, sightings }),
+      ]);
     }
   }
 
-  #review(context: PartitionContext): readonly string[] {
+  #review(context: Context): readonly string[] {
     const { doctor, keyspace, partition } = context;
     const { effectCount } = keyspace;
     const { self, configuration } = partition.raft;
@@ -80,7 +86,7 @@ export class DoctorRounds {
       doctor.mixed.review(keyspace, partition.ready);
       return doctor.stuck.review(keyspace, partition.ready, nodeIds);
     } catch (thrown) {
-      this.#containment.failDoctor(context, thrown, effectCount);
+      this.#options.onBug(context, thrown, effectCount);
       return [];
     }
   }

@@ -1,7 +1,12 @@
 import type { ByteString } from '../base/byte-string.ts';
 import { assert, assertNever } from '../base/errors.ts';
 import { limits } from '../base/limits.ts';
-import { type CommandTable, keysOf, prepareArguments } from '../commands/command.ts';
+import {
+  type CommandTable,
+  keysOf,
+  type PartitionCommand,
+  prepareArguments,
+} from '../commands/command.ts';
 import type { QueuedCommand, ServerPort, SessionPort, WatchedKey } from '../commands/context.ts';
 import { cursorPartition, cursorReply } from '../commands/keys/keys.ts';
 import { isSessionLock, withoutHeartbeat } from '../commands/locks/locks.ts';
@@ -16,11 +21,7 @@ import {
   NO_PEERS,
   type PeerPort,
 } from '../execution/forwarding-protocol.ts';
-import {
-  type PartitionCommand,
-  type PartitionContext,
-  PartitionMap,
-} from '../execution/partition-map.ts';
+import { type PartitionContext, PartitionMap } from '../execution/partition-map.ts';
 import { Request } from '../execution/request.ts';
 import { RequestReceiver } from '../execution/request-receiver.ts';
 import { RollAnswers } from '../execution/roll-call.ts';
@@ -86,7 +87,7 @@ export class Router {
   readonly #receiver: RequestReceiver;
   readonly #rollAnswers: RollAnswers;
   readonly #connectionLocks: ConnectionLocks;
-  readonly #rounds: DoctorRounds;
+  readonly #rounds: DoctorRounds<PartitionContext>;
   readonly #clock = new WaitClock();
   readonly #pauses = new Pauses();
   #requestIdPrefix: ByteString | undefined;
@@ -124,9 +125,11 @@ export class Router {
         cluster.sendRequest(nodeId, encodeRollAnswer({ ...answer, partitions: rolls }));
       },
     });
-    this.#rounds = new DoctorRounds(partitions.data, this.#execution.containment, (context, args) =>
-      this.#ask(context, args),
-    );
+    this.#rounds = new DoctorRounds({
+      partitions: partitions.data,
+      ask: (context, args) => this.#ask(context, args),
+      onBug: (...bug) => execution.containment.failDoctor(...bug),
+    });
     this.waits = new ClientWaits(clock, turn);
     this.#connectionLocks = new ConnectionLocks({
       turn,

@@ -67,12 +67,12 @@ export const lateMutants: readonly Mutant[] = [
   }),
   simulated('conflict-ignored', 'a late command overwrites a newer write', 3, {
     file: execution,
-    from: 'return applyLateRule(context, request, effectCount);',
+    from: 'return writes && applyLateRule(writes, context, request, effectCount);',
     to: 'return undefined;',
   }),
   simulated('late-transaction-applies', 'a late transaction overwrites a newer write', 3, {
     file: execution,
-    from: 'applyLateRule(context, request, firstEffect) ?? reply',
+    from: 'findRefusal(context, request, firstEffect, false) ?? reply',
     to: 'reply',
   }),
   compared(
