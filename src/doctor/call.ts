@@ -54,6 +54,6 @@ export type Intent = 'acquire' | 'release' | 'extend' | 'nothing';
 export interface CommandRunner {
   purposeOf(call: Call): Purpose;
   keysOf(call: Call): readonly ByteString[];
-  /** Finds out what the call would have done to these leases; see `execution/dry-run.ts`. */
+  /** Finds out what the call would have done to these leases; see `policies/doctor/dry-run.ts`. */
   runDry(call: Call, leases: readonly Lease[]): readonly Intent[];
 }

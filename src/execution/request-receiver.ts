@@ -1,9 +1,9 @@
 import type { ByteString } from '../base/byte-string.ts';
 import { limits } from '../base/limits.ts';
+import { type RollAnswer, RollCall } from '../policies/late/roll-call.ts';
 import { encodeResponse, type PeerRequest, type ResponseBody } from './forwarding-protocol.ts';
 import type { PartitionMap } from './partition-map.ts';
 import { type Origin, RequestStream, type RequestStreamOptions } from './request-stream.ts';
-import { type RollAnswer, RollCall } from './roll-call.ts';
 
 export interface RequestReceiverOptions extends RequestStreamOptions {
   readonly partitions: PartitionMap;

@@ -2,10 +2,12 @@ import type { ByteString } from '../base/byte-string.ts';
 import { ChurnMap } from '../base/churn-map.ts';
 import { assert } from '../base/errors.ts';
 import { limits } from '../base/limits.ts';
+import { NOT_REPORTED, type Work } from '../commands/connection/work.ts';
 import type { WaitClock } from '../partition/log-clock.ts';
 import { UnloggedReplies } from '../partition/receipts.ts';
 import { type Loss, NO_LEADER } from '../partition/waiter.ts';
 import { awaitsPrevious } from '../policies/late/delay.ts';
+import type { PartitionRoll } from '../policies/late/roll-call.ts';
 import { type ErrorReply, NONE } from '../resp/reply.ts';
 import { busyRunCount, type Turn } from '../scheduler/turn.ts';
 import { type Admission, Chain, ChainSet } from './chain.ts';
@@ -13,9 +15,7 @@ import { type Execution, TOO_MANY_SLOW } from './execution.ts';
 import type { PeerPort, PeerRequest, ResponseBody } from './forwarding-protocol.ts';
 import type { PartitionContext } from './partition-map.ts';
 import { findCommand, Request, type RequestState } from './request.ts';
-import type { PartitionRoll } from './roll-call.ts';
 import type { ScriptGate } from './script-gate.ts';
-import { NOT_REPORTED, type Work } from './work.ts';
 
 export interface RequestStreamOptions {
   readonly cluster: PeerPort;

@@ -1,5 +1,6 @@
 import { assert } from '../base/errors.ts';
 import type { CommandTable, PartitionCommand } from '../commands/command.ts';
+import { bytesOfWork, type Ticket, type Work } from '../commands/connection/work.ts';
 import type { FailedCall } from '../commands/context.ts';
 import type { ReceiptOrder } from '../partition/receipts.ts';
 import type { Loss, Waiter } from '../partition/waiter.ts';
@@ -7,7 +8,6 @@ import { Delay } from '../policies/late/delay.ts';
 import { type ErrorReply, NONE, type Reply, replyBytes } from '../resp/reply.ts';
 import type { Chain } from './chain.ts';
 import { isPartitionCommand } from './partition-map.ts';
-import { bytesOfWork, type Ticket, type Work } from './work.ts';
 
 /*
  * The life cycle of a request:

@@ -1,12 +1,12 @@
 import { asciiLower, type ByteString } from '../base/byte-string.ts';
 import { limits } from '../base/limits.ts';
+import { commandsOf, type ForwardedCommand, type Work } from '../commands/connection/work.ts';
 import type { ServerPort } from '../commands/context.ts';
 import { isScriptCached, sha1OfScript } from '../commands/scripting/script-sources.ts';
 import type { WaitClock } from '../partition/log-clock.ts';
 import type { Partition } from '../partition/partition.ts';
 import type { ErrorReply, Reply } from '../resp/reply.ts';
 import type { Request } from './request.ts';
-import { commandsOf, type ForwardedCommand, type Work } from './work.ts';
 
 export interface ScriptGateOptions {
   /** The replica of partition 0, which stores the cluster's scripts. */

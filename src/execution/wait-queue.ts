@@ -4,6 +4,7 @@ import { FatalAssertionError } from '../base/errors.ts';
 import { limits } from '../base/limits.ts';
 import { SortedList } from '../base/sorted-list.ts';
 import { type Command, keysOf, type PartitionCommand } from '../commands/command.ts';
+import { type CommandWork, NEW_TICKET, type Ticket } from '../commands/connection/work.ts';
 import type { Counted, WaitedKey } from '../commands/context.ts';
 import {
   type Effect,
@@ -18,7 +19,6 @@ import type { Partition } from '../partition/partition.ts';
 import { leaderLost } from '../partition/waiter.ts';
 import { NONE } from '../resp/reply.ts';
 import type { Request } from './request.ts';
-import { type CommandWork, NEW_TICKET, type Ticket } from './work.ts';
 
 /** A request whose command returned nil. It runs again when one of its keys changes. */
 export type WaitingRequest = Request & {

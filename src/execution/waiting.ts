@@ -2,6 +2,7 @@ import { assert } from '../base/errors.ts';
 import { limits } from '../base/limits.ts';
 import { Attempt } from '../commands/attempt.ts';
 import { keysOf } from '../commands/command.ts';
+import { commandsOf, NEW_TICKET, type Work } from '../commands/connection/work.ts';
 import { timeLimitReply } from '../commands/context.ts';
 import { findOwnerOfRequest } from '../keyspace/holders.ts';
 import { ownError, type Reply } from '../resp/reply.ts';
@@ -11,7 +12,6 @@ import { type Containment, isBug } from './containment.ts';
 import type { PartitionContext, PartitionMap } from './partition-map.ts';
 import type { Request } from './request.ts';
 import type { KeyQueue, WaitingRequest } from './wait-queue.ts';
-import { commandsOf, NEW_TICKET, type Work } from './work.ts';
 
 export interface WaitingOptions {
   readonly partitions: PartitionMap;

@@ -1,10 +1,10 @@
 import type { ByteString } from '../base/byte-string.ts';
 import { limits } from '../base/limits.ts';
+import type { WatchStart } from '../commands/connection/work.ts';
 import { decodeEffects, type Effect, isKeyEffect, keyOf } from '../keyspace/effect.ts';
 import type { Place } from '../keyspace/lease.ts';
 import type { Partition } from '../partition/partition.ts';
 import { indexOf } from '../raft/types.ts';
-import type { WatchStart } from './work.ts';
 
 /** The watches of a session on any node; see `WatchedKey.watchId`. */
 export interface Watcher {

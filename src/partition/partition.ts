@@ -20,6 +20,7 @@ import type { EffectListener } from '../keyspace/effect-recorder.ts';
 import type { Keyspace } from '../keyspace/keyspace.ts';
 import { type Lease, type Token, tokenOf } from '../keyspace/lease.ts';
 import type { LockEventListener } from '../keyspace/lock-history.ts';
+import { RecentWrites } from '../policies/late/recent-writes.ts';
 import type { Raft } from '../raft/raft.ts';
 import type { Output } from '../raft/replica.ts';
 import {
@@ -37,7 +38,6 @@ import { awaits, type Interest, UNKNOWN_INTEREST } from './interest.ts';
 import { type KeyChange, publishKeyEvents } from './key-events.ts';
 import { isTimeDue, LogClock, WaitClock } from './log-clock.ts';
 import { type Receipt, ReceiptWriter } from './receipts.ts';
-import { RecentWrites } from './recent-writes.ts';
 import { beginsPeriod, StateSamples } from './state-samples.ts';
 import { leaderLost, loseAll, type Waiter } from './waiter.ts';
 import { WithheldOutcomes } from './withheld-outcomes.ts';

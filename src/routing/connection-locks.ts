@@ -1,9 +1,9 @@
 import type { ByteString } from '../base/byte-string.ts';
 import { limits } from '../base/limits.ts';
+import { bytesOfWork, type CommandWork, NOT_REPORTED } from '../commands/connection/work.ts';
 import type { SessionPort } from '../commands/context.ts';
 import type { PartitionContext } from '../execution/partition-map.ts';
 import { Request } from '../execution/request.ts';
-import { bytesOfWork, type CommandWork, NOT_REPORTED } from '../execution/work.ts';
 import { type AppliedEffect, isKeyEffect, leaseAfter } from '../keyspace/effect.ts';
 import { isCancellable, isSessionId, requestIdOf } from '../keyspace/grant.ts';
 import type { OwnedHold } from '../keyspace/hold.ts';

@@ -1,10 +1,10 @@
 import { ChurnMap } from '../base/churn-map.ts';
 import { limits } from '../base/limits.ts';
 import { type Linked, LinkedList } from '../base/linked-list.ts';
+import type { Ticket } from '../commands/connection/work.ts';
 import type { PeerPort, RequestSequence } from '../execution/forwarding-protocol.ts';
 import type { PartitionContext } from '../execution/partition-map.ts';
 import type { Request } from '../execution/request.ts';
-import type { Ticket } from '../execution/work.ts';
 import type { Partition } from '../partition/partition.ts';
 import type { Receipt } from '../partition/receipts.ts';
 import { ownError, type Reply } from '../resp/reply.ts';

@@ -1,6 +1,6 @@
 import { assertNever } from '../base/errors.ts';
 import type { CommandTable } from '../commands/command.ts';
-import { type ForwardedCommand, NOT_REPORTED, type Work } from '../execution/work.ts';
+import { type ForwardedCommand, NOT_REPORTED, type Work } from '../commands/connection/work.ts';
 
 /** Decides what happens to a request if the log can't show whether it ran. */
 export interface RetryPolicy {

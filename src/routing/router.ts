@@ -7,6 +7,7 @@ import {
   type PartitionCommand,
   prepareArguments,
 } from '../commands/command.ts';
+import { type CommandWork, copyOfCaller, NOT_REPORTED } from '../commands/connection/work.ts';
 import type { QueuedCommand, ServerPort, SessionPort, WatchedKey } from '../commands/context.ts';
 import { cursorPartition, cursorReply } from '../commands/keys/keys.ts';
 import { isSessionLock, withoutHeartbeat } from '../commands/locks/locks.ts';
@@ -24,22 +25,21 @@ import {
 import { type PartitionContext, PartitionMap } from '../execution/partition-map.ts';
 import { Request } from '../execution/request.ts';
 import { RequestReceiver } from '../execution/request-receiver.ts';
-import { RollAnswers } from '../execution/roll-call.ts';
 import { ScriptGate } from '../execution/script-gate.ts';
-import { type CommandWork, copyOfCaller, NOT_REPORTED } from '../execution/work.ts';
 import { cancellableIdOf, sessionIdOf } from '../keyspace/grant.ts';
 import { WaitClock } from '../partition/log-clock.ts';
 import type { Partition } from '../partition/partition.ts';
 import { uncertain } from '../partition/waiter.ts';
+import { DoctorRounds } from '../policies/doctor/doctor-rounds.ts';
+import { Pauses } from '../policies/late/pauses.ts';
+import { RollAnswers } from '../policies/late/roll-call.ts';
 import { type ErrorReply, NONE, OK, ownError, type Reply } from '../resp/reply.ts';
 import type { Turn } from '../scheduler/turn.ts';
 import { ClientWaits } from './client-waits.ts';
 import { ConnectionLocks } from './connection-locks.ts';
-import { DoctorRounds } from './doctor-rounds.ts';
 import { ForwardQueue } from './forward-queue.ts';
 import { LeaderRoutes } from './leader-routes.ts';
 import { chooseReply, findOwnReplies, sessionContextOf } from './own-replies.ts';
-import { Pauses } from './pauses.ts';
 import { retryPolicyOf } from './retry-policy.ts';
 import type { Client, Share, SharePool } from './share.ts';
 import { Transaction } from './transaction.ts';

@@ -1,6 +1,11 @@
 import { limits } from '../base/limits.ts';
 import { selectDatabase } from '../commands/connection/connection.ts';
 import {
+  copyOfCaller,
+  type ForwardedCommand,
+  type OwnCommands,
+} from '../commands/connection/work.ts';
+import {
   type Caller,
   NOTHING_WRITTEN,
   type QueuedCommand,
@@ -11,7 +16,6 @@ import {
 import { replyTooLong, reportQueued } from '../execution/execution.ts';
 import type { PartitionContext } from '../execution/partition-map.ts';
 import { Request } from '../execution/request.ts';
-import { copyOfCaller, type ForwardedCommand, type OwnCommands } from '../execution/work.ts';
 import { array, type ErrorReply, NULL, type Reply, replyBytes } from '../resp/reply.ts';
 import { chooseReply, findOwnReplies, sessionContextOf } from './own-replies.ts';
 import type { Client } from './share.ts';

@@ -1,6 +1,7 @@
 import fc from 'fast-check';
 import { expect, test } from 'vitest';
 import { limits } from '../../src/base/limits.ts';
+import type { Work } from '../../src/commands/connection/work.ts';
 import { deletedAccount, UNLIMITED } from '../../src/commands/users/users.ts';
 import {
   decodeRequest,
@@ -13,7 +14,6 @@ import {
   type PeerRequest,
   type ResponseBody,
 } from '../../src/execution/forwarding-protocol.ts';
-import type { Work } from '../../src/execution/work.ts';
 import { decodeEffects, encodeEffects, findReceipts } from '../../src/keyspace/effect.ts';
 import { decodeReceipts, encodeReceipts } from '../../src/partition/receipts.ts';
 import type { Reply } from '../../src/resp/reply.ts';

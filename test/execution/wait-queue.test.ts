@@ -1,8 +1,8 @@
 import { expect, test } from 'vitest';
+import { NOT_REPORTED } from '../../src/commands/connection/work.ts';
 import { allCommands } from '../../src/commands/table.ts';
 import { Request } from '../../src/execution/request.ts';
 import { type WaitingRequest, WaitQueue } from '../../src/execution/wait-queue.ts';
-import { NOT_REPORTED } from '../../src/execution/work.ts';
 import { CommittedState } from '../../src/keyspace/committed-state.ts';
 import { Keyspace } from '../../src/keyspace/keyspace.ts';
 import type { Partition } from '../../src/partition/partition.ts';

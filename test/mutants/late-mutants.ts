@@ -1,9 +1,9 @@
 import type { Edit, Mutant } from './mutant.ts';
 
-const pauses = 'src/routing/pauses.ts';
+const pauses = 'src/policies/late/pauses.ts';
 const execution = 'src/execution/execution.ts';
-const rule = 'src/execution/lateness.ts';
-const writes = 'src/partition/recent-writes.ts';
+const rule = 'src/policies/late/lateness.ts';
+const writes = 'src/policies/late/recent-writes.ts';
 
 /** The comparison's delayed programs find these. `seed` is known to catch the mutant. */
 function compared(name: string, breaks: string, seed: number, edit: Edit, style = ''): Mutant {

@@ -162,7 +162,7 @@ export const nightlyFiles = [
   'test/keyspace/first-expiry.test.ts',
   'test/keyspace/lock-history.test.ts',
   // Every kind of late command: `system/late-commands` and `client/late-commands`.
-  'test/routing/late-commands.test.ts',
+  'test/policies/late/late-commands.test.ts',
   // Further cases of the command line, settings and the HTTP API: `cli/quick-start`, `config` and
   // `http/locks`.
   'test/cli/usage.test.ts',

@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest';
-import { OVERTAKEN } from '../../src/execution/lateness.ts';
+import { OVERTAKEN } from '../../src/policies/late/lateness.ts';
 import { array, bulk, integer } from '../../src/resp/reply.ts';
 import { tickMs } from '../harness/small-cluster.ts';
 import { seedOf } from '../seed.ts';

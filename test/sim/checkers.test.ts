@@ -1,5 +1,5 @@
 import { describe, expect, test } from 'vitest';
-import { NOT_REPORTED } from '../../src/execution/work.ts';
+import { NOT_REPORTED } from '../../src/commands/connection/work.ts';
 import { packStrings } from '../../src/keyspace/collections/packed.ts';
 import { encodeEffects } from '../../src/keyspace/effect.ts';
 import { encodeClientGrant } from '../../src/keyspace/grant.ts';

@@ -1,5 +1,5 @@
+import type { Ticket } from '../../src/commands/connection/work.ts';
 import type { WaitingRequest } from '../../src/execution/wait-queue.ts';
-import type { Ticket } from '../../src/execution/work.ts';
 import type { EditEffect } from '../../src/keyspace/collections/edit.ts';
 import { elementOf } from '../../src/keyspace/collections/element.ts';
 import { decodeEffects, keyOf } from '../../src/keyspace/effect.ts';

@@ -8,8 +8,8 @@ import { idOf, type VoteMask } from './vote-mask.ts';
 /*
  * The Redlock port promises the replies of a separate server, which needs votes. So it refuses an
  * acquisition whose votes can't be counted. Otherwise Redsync would take the refusal for
- * contention, and Symfony would get a lock that an old release can end. `execution/redlock-port.ts`
- * refuses the releases whose votes can't be counted.
+ * contention, and Symfony would get a lock that an old release can end.
+ * `policies/redlock/redlock-port.ts` refuses the releases whose votes can't be counted.
  */
 
 const USE_DATABASES =

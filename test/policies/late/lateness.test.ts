@@ -1,7 +1,7 @@
 import { readFileSync } from 'node:fs';
 import { describe, expect, test } from 'vitest';
-import { plainReply } from '../harness/small-client.ts';
-import { type Args, type Delay, delay, join, script, setNx, start } from '../routing/delays.ts';
+import { plainReply } from '../../harness/small-client.ts';
+import { type Args, type Delay, delay, join, script, setNx, start } from './delays.ts';
 
 const OVERTAKEN = expect.stringMatching(/^LATE .* its key has been written since/);
 const ABANDONED = expect.stringMatching(/^LATE .* a client that has closed its connection/);
@@ -411,6 +411,6 @@ test('the design and the code have the same rows', () => {
   const read = (path: string) => readFileSync(new URL(`../../${path}`, import.meta.url), 'utf8');
   const table = read('docs/design/forwarding.md').matchAll(/ (?:applies|dropped) \| `(\w+)` \|$/gm);
   expect([...table].map(([, name]) => name)).toEqual(Object.keys(rows));
-  const code = read('src/execution/lateness.ts') + read('src/partition/recent-writes.ts');
+  const code = read('src/policies/late/lateness.ts') + read('src/policies/late/recent-writes.ts');
   expect(Object.keys(rows).filter((name) => !code.includes(`function ${name}(`))).toEqual([]);
 });

@@ -1,19 +1,20 @@
-import type { ByteString } from '../base/byte-string.ts';
-import { NOTHING_WRITTEN } from '../commands/context.ts';
-import { isAcquired } from '../keyspace/grant.ts';
-import { findHold } from '../keyspace/holders.ts';
-import { changesOf, flushesOf, isShortened, type KeyChange } from '../keyspace/key-changes.ts';
-import { isInteger, kindOf } from '../keyspace/key-kind.ts';
-import type { Keyspace } from '../keyspace/keyspace.ts';
-import type { Late, Meanwhile, RecentWrites } from '../partition/recent-writes.ts';
-import type { PolicyContext } from '../policies/context.ts';
-import { type DelayedRequest, findLateMark } from '../policies/late/delay.ts';
-import { type ErrorReply, ownError } from '../resp/reply.ts';
-import * as redisson from '../workarounds/redisson.ts';
-import { commandsOf, type Work } from './work.ts';
+import type { ByteString } from '../../base/byte-string.ts';
+import { commandsOf, type Work } from '../../commands/connection/work.ts';
+import { NOTHING_WRITTEN } from '../../commands/context.ts';
+import { isAcquired } from '../../keyspace/grant.ts';
+import { findHold } from '../../keyspace/holders.ts';
+import { changesOf, flushesOf, isShortened, type KeyChange } from '../../keyspace/key-changes.ts';
+import { isInteger, kindOf } from '../../keyspace/key-kind.ts';
+import type { Keyspace } from '../../keyspace/keyspace.ts';
+import { type ErrorReply, ownError } from '../../resp/reply.ts';
+import * as redisson from '../../workarounds/redisson.ts';
+import type { PolicyContext } from '../context.ts';
+import { type DelayedRequest, findLateMark } from './delay.ts';
+import type { Late, Meanwhile, RecentWrites } from './recent-writes.ts';
 
 /*
- * Decides which late requests the leader drops. `routing/pauses.ts` decides which ones are late.
+ * Decides which late requests the leader drops. `policies/late/pauses.ts` decides which ones are
+ * late.
  *
  * Node 3 freezes with worker A's release in its socket. Worker A times out, and takes the lock
  * again through node 1. When node 3 resumes, the old release must not end that lease. But a dropped
@@ -21,7 +22,7 @@ import { commandsOf, type Work } from './work.ts';
  *
  * A late request runs like any other, and is judged by its changes. Each row of the table in
  * design/forwarding.md#the-leader-decides-what-is-dropped is one function, and
- * `test/execution/lateness.test.ts` has the same rows.
+ * `test/policies/late/lateness.test.ts` has the same rows.
  */
 
 /** A request that has just run on the leader. */

@@ -1,7 +1,7 @@
-import type { ByteString } from '../base/byte-string.ts';
-import { assertNever } from '../base/errors.ts';
-import type { Caller, WatchedKey } from '../commands/context.ts';
-import { UNLIMITED } from '../commands/users/users.ts';
+import type { ByteString } from '../../base/byte-string.ts';
+import { assertNever } from '../../base/errors.ts';
+import type { Caller, WatchedKey } from '../context.ts';
+import { UNLIMITED } from '../users/users.ts';
 
 /** A command that another node runs. Its name is the first argument. */
 export interface ForwardedCommand {

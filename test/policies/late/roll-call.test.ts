@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest';
-import { RollCall } from '../../src/execution/roll-call.ts';
+import { RollCall } from '../../../src/policies/late/roll-call.ts';
 
 const otherClockMicros = 777_000_000;
 

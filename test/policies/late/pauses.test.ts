@@ -1,7 +1,7 @@
 import { expect, test } from 'vitest';
-import { timing } from '../../src/base/timing.ts';
-import { Delay } from '../../src/policies/late/delay.ts';
-import { Pauses } from '../../src/routing/pauses.ts';
+import { timing } from '../../../src/base/timing.ts';
+import { Delay } from '../../../src/policies/late/delay.ts';
+import { Pauses } from '../../../src/policies/late/pauses.ts';
 
 /** Returns a node that has just resumed, and never gets to the end of its new connections. */
 function resume() {

@@ -1,12 +1,12 @@
-import type { ByteString } from '../base/byte-string.ts';
-import { limits } from '../base/limits.ts';
-import { TimeLimitExceeded, TrialOver } from '../base/meter.ts';
-import { Attempt } from '../commands/attempt.ts';
-import { keysOf, purposeOf } from '../commands/command.ts';
-import type { Call, CommandRunner, Intent, Purpose } from '../doctor/call.ts';
-import { hasOwner, ownersOf } from '../doctor/owners.ts';
-import { type Lease, leaseOf } from '../keyspace/lease.ts';
-import type { PolicyContext } from '../policies/context.ts';
+import type { ByteString } from '../../base/byte-string.ts';
+import { limits } from '../../base/limits.ts';
+import { TimeLimitExceeded, TrialOver } from '../../base/meter.ts';
+import { Attempt } from '../../commands/attempt.ts';
+import { keysOf, purposeOf } from '../../commands/command.ts';
+import type { Call, CommandRunner, Intent, Purpose } from '../../doctor/call.ts';
+import { hasOwner, ownersOf } from '../../doctor/owners.ts';
+import { type Lease, leaseOf } from '../../keyspace/lease.ts';
+import type { PolicyContext } from '../context.ts';
 
 /**
  * Finds out what a request means that names the owner of an expired lease. Each library has its own

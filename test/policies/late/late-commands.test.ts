@@ -1,7 +1,7 @@
 import { describe, expect, onTestFinished, test } from 'vitest';
-import { limits } from '../../src/base/limits.ts';
-import { FreezingCluster } from '../harness/freezing-cluster.ts';
-import { type Client, plainReply } from '../harness/small-client.ts';
+import { limits } from '../../../src/base/limits.ts';
+import { FreezingCluster } from '../../harness/freezing-cluster.ts';
+import { type Client, plainReply } from '../../harness/small-client.ts';
 import {
   type Args,
   delay,

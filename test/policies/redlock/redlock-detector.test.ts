@@ -1,7 +1,7 @@
 import { describe, expect, test } from 'vitest';
-import { redlockRemedy } from '../../src/doctor/wording.ts';
-import { plainReply } from '../harness/small-client.ts';
-import { SmallCluster } from '../harness/small-cluster.ts';
+import { redlockRemedy } from '../../../src/doctor/wording.ts';
+import { plainReply } from '../../harness/small-client.ts';
+import { SmallCluster } from '../../harness/small-cluster.ts';
 
 const owner = 'a-random-owner-1';
 const other = 'a-random-owner-2';

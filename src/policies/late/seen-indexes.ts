@@ -1,5 +1,5 @@
-import { limits } from '../base/limits.ts';
-import { timing } from '../base/timing.ts';
+import { limits } from '../../base/limits.ts';
+import { timing } from '../../base/timing.ts';
 
 /** The highest index that the node has learned within a tick from `fromMs`. */
 interface Sample {

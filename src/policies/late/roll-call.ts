@@ -1,6 +1,6 @@
-import type { ByteString } from '../base/byte-string.ts';
-import { timing } from '../base/timing.ts';
-import type { LateMark } from '../policies/late/delay.ts';
+import type { ByteString } from '../../base/byte-string.ts';
+import { timing } from '../../base/timing.ts';
+import type { LateMark } from './delay.ts';
 
 /** A node's answer to a `RollCall`. It covers all requests that the node has sent before it. */
 export interface RollAnswer {

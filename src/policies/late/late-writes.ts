@@ -1,5 +1,5 @@
-import { limits } from '../base/limits.ts';
-import { timing } from '../base/timing.ts';
+import { limits } from '../../base/limits.ts';
+import { timing } from '../../base/timing.ts';
 
 /** The client of a late request. */
 export interface LateClient {

@@ -1,13 +1,13 @@
-import type { ByteString } from '../base/byte-string.ts';
-import { IndexTable } from '../base/index-table.ts';
-import { limits } from '../base/limits.ts';
-import { findChangedElements } from '../keyspace/collections/changed-elements.ts';
-import { collectionOf } from '../keyspace/collections/packed.ts';
-import type { AppliedEffect } from '../keyspace/effect.ts';
-import { changesOf, flushesOf, isRemoval, type KeyChange } from '../keyspace/key-changes.ts';
-import { hashKey } from '../keyspace/key-index.ts';
-import type { Keyspace } from '../keyspace/keyspace.ts';
-import type { Lease, Place } from '../keyspace/lease.ts';
+import type { ByteString } from '../../base/byte-string.ts';
+import { IndexTable } from '../../base/index-table.ts';
+import { limits } from '../../base/limits.ts';
+import { findChangedElements } from '../../keyspace/collections/changed-elements.ts';
+import { collectionOf } from '../../keyspace/collections/packed.ts';
+import type { AppliedEffect } from '../../keyspace/effect.ts';
+import { changesOf, flushesOf, isRemoval, type KeyChange } from '../../keyspace/key-changes.ts';
+import { hashKey } from '../../keyspace/key-index.ts';
+import type { Keyspace } from '../../keyspace/keyspace.ts';
+import type { Lease, Place } from '../../keyspace/lease.ts';
 import { type LateClient, LateWrites, type Stamp, type Writer } from './late-writes.ts';
 
 /** A request that has just run on the leader. */
@@ -46,8 +46,8 @@ type ElementName = ByteString | typeof ALL;
 
 /**
  * Knows the log index at which each key, and each element of a collection, was last written, so
- * that `execution/lateness.ts` can judge late requests. Every replica keeps these indexes, because
- * the next leader must know the writes of the last one.
+ * that `policies/late/lateness.ts` can judge late requests. Every replica keeps these indexes,
+ * because the next leader must know the writes of the last one.
  *
  * An existing key has its exact index in the committed state. Removed keys and elements share
  * tables of a fixed size. Whatever is forgotten counts as written.

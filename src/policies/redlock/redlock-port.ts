@@ -1,19 +1,19 @@
-import type { ByteString } from '../base/byte-string.ts';
-import { limits } from '../base/limits.ts';
-import type { PartitionCommand } from '../commands/command.ts';
-import { digestOf } from '../commands/keys/set-options.ts';
-import { hasOwnerLength, isHeldBy, mayBeUnique } from '../commands/votes/levels.ts';
-import { FLUSHES_LIST, OWNER_NOT_NAMED } from '../commands/votes/port-refusals.ts';
-import { idOf } from '../commands/votes/vote-mask.ts';
-import { hasListLease, isHeldByList } from '../commands/votes/vote-record.ts';
-import { collectionOf } from '../keyspace/collections/packed.ts';
-import { isKeyEffect, keyOf } from '../keyspace/effect.ts';
-import { hasImpliedExpiry, isAcquired } from '../keyspace/grant.ts';
-import { changesOf, isShortened, type KeyChange } from '../keyspace/key-changes.ts';
-import type { Keyspace } from '../keyspace/keyspace.ts';
-import { type Lease, NEVER, type Place } from '../keyspace/lease.ts';
-import type { PolicyContext } from '../policies/context.ts';
-import { type ErrorReply, ownError, type Reply } from '../resp/reply.ts';
+import type { ByteString } from '../../base/byte-string.ts';
+import { limits } from '../../base/limits.ts';
+import type { PartitionCommand } from '../../commands/command.ts';
+import { digestOf } from '../../commands/keys/set-options.ts';
+import { hasOwnerLength, isHeldBy, mayBeUnique } from '../../commands/votes/levels.ts';
+import { FLUSHES_LIST, OWNER_NOT_NAMED } from '../../commands/votes/port-refusals.ts';
+import { idOf } from '../../commands/votes/vote-mask.ts';
+import { hasListLease, isHeldByList } from '../../commands/votes/vote-record.ts';
+import { collectionOf } from '../../keyspace/collections/packed.ts';
+import { isKeyEffect, keyOf } from '../../keyspace/effect.ts';
+import { hasImpliedExpiry, isAcquired } from '../../keyspace/grant.ts';
+import { changesOf, isShortened, type KeyChange } from '../../keyspace/key-changes.ts';
+import type { Keyspace } from '../../keyspace/keyspace.ts';
+import { type Lease, NEVER, type Place } from '../../keyspace/lease.ts';
+import { type ErrorReply, ownError, type Reply } from '../../resp/reply.ts';
+import type { PolicyContext } from '../context.ts';
 
 /*
  * The Redlock port refuses a command that would end or shorten a list's lease without naming its

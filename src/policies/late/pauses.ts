@@ -1,6 +1,6 @@
-import { limits } from '../base/limits.ts';
-import { timing } from '../base/timing.ts';
-import type { Delay } from '../policies/late/delay.ts';
+import { limits } from '../../base/limits.ts';
+import { timing } from '../../base/timing.ts';
+import type { Delay } from './delay.ts';
 
 const pauseMicros = 1_000 * timing.pauseMs;
 

@@ -1,6 +1,6 @@
 import { expect } from 'vitest';
-import { FreezingCluster } from '../harness/freezing-cluster.ts';
-import { type Answer, plainReply } from '../harness/small-client.ts';
+import { FreezingCluster } from '../../harness/freezing-cluster.ts';
+import { type Answer, plainReply } from '../../harness/small-client.ts';
 
 export type Args = readonly string[];
 
