@@ -1,8 +1,8 @@
 import { asciiLower, type ByteString } from '../base/byte-string.ts';
 import { assert } from '../base/errors.ts';
 import { limits } from '../base/limits.ts';
-import type { Purpose } from '../doctor/call.ts';
 import type { Lease } from '../keyspace/lease.ts';
+import type { Purpose } from '../keyspace/lock-watcher.ts';
 import { array, type ErrorReply, error, integer, type Reply, simple } from '../resp/reply.ts';
 import { parseInteger } from './arguments.ts';
 import {
@@ -148,6 +148,8 @@ export interface CommandInfo {
    * states it, unless it edits a collection. Read it with `purposeOf`.
    */
   readonly purpose?: Purpose | ((args: readonly ByteString[]) => Purpose);
+  /** Set if it acquires or releases a lock for an owner: always, or with one of these options. */
+  readonly namesOwner?: 'always' | readonly string[];
   readonly group: CommandGroup;
   /** The Redis version that introduced the command, or `fencepost 0.1.0`. */
   readonly since: string;

@@ -12,13 +12,11 @@ import { connectionCommands } from './connection/connection.ts';
 import { monitor } from './connection/monitor.ts';
 import { pubsubCommands } from './connection/pubsub.ts';
 import { transactionCommands } from './connection/transactions.ts';
-import { guarding } from './guard/guard.ts';
 import { expiryCommands } from './keys/expiry.ts';
 import { keyCommands } from './keys/keys.ts';
 import { stringCommands } from './keys/strings.ts';
 import { kfence } from './locks/fence.ts';
 import { guardedValueCommands } from './locks/guarded-values.ts';
-import { kdoctor } from './locks/kdoctor.ts';
 import { lockInspectionCommands } from './locks/lock-inspection.ts';
 import { lockCommands } from './locks/locks.ts';
 import { throttle } from './locks/throttle.ts';
@@ -30,11 +28,11 @@ import { createSentinel } from './server/sentinel.ts';
 import { serverCommands } from './server/server.ts';
 import { acl } from './users/acl.ts';
 
-/** All commands. To add one, define it in the file for its group. */
-export const allCommands: readonly Command[] = [
+/** Returns all commands, with those of the policies. To add one, define it in its group's file. */
+export const commandsWith = (...reports: readonly Command[]): readonly Command[] => [
   ...lockCommands,
   ...lockInspectionCommands,
-  kdoctor,
+  ...reports,
   kfence,
   ...guardedValueCommands,
   throttle,
@@ -61,4 +59,4 @@ export const allCommands: readonly Command[] = [
   ...clusterCommands,
   createSentinel(0),
   fencepost,
-].map(guarding);
+];

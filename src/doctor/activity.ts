@@ -2,7 +2,7 @@ import type { ByteString } from '../base/byte-string.ts';
 import { limits } from '../base/limits.ts';
 import { grantedAtMs, holderTextOf } from '../keyspace/grant.ts';
 import type { Hold } from '../keyspace/hold.ts';
-import { outerHoldersOf } from '../keyspace/holders.ts';
+import { comparedHolderCount, outerHoldersOf } from '../keyspace/holders.ts';
 import type { Keyspace } from '../keyspace/keyspace.ts';
 import type { Lease } from '../keyspace/lease.ts';
 import { type Client, clientOf, isSameClient } from './client.ts';
@@ -180,15 +180,6 @@ export class ExtensionTable {
     return this.#recent.get(id) ?? this.#older.get(id);
   }
 }
-
-/** Returns when the lock was acquired by the holder that has had it longest; 0 if unknown. */
-export function heldSinceMs(lease: Lease): number {
-  if (lease.type !== 'holders') return grantedAtMs(lease);
-  // The holders are ordered by their expiry, so the oldest is usually near one of the ends.
-  return Math.min(...outerHoldersOf(lease, comparedHolderCount).map(grantedAtMs));
-}
-
-const comparedHolderCount = 8;
 
 /** Holders come and go, so their count continues while one that has blocked a client is left. */
 function isAbout(entry: RefusedLease, lease: Lease): boolean {

@@ -2,6 +2,7 @@ import type { ByteString } from '../base/byte-string.ts';
 import { FatalAssertionError } from '../base/errors.ts';
 import { limits } from '../base/limits.ts';
 import type { CommittedState } from '../keyspace/committed-state.ts';
+import { noteChannel } from '../keyspace/effect.ts';
 import { grantedAtMs, isAcquired, packedGrantOf } from '../keyspace/grant.ts';
 import type { Keyspace } from '../keyspace/keyspace.ts';
 import {
@@ -38,7 +39,7 @@ import {
 } from './habits.ts';
 import { Lapses, type NewLapse } from './lapses.ts';
 import { MixedDatabases } from './mixed-databases.ts';
-import { decodeNote, encodeNote, type Note, noteChannel } from './note.ts';
+import { decodeNote, encodeNote, type Note } from './note.ts';
 import { isCount, isExclusive, looksRandom, ownersOf } from './owners.ts';
 import { RecentRequests } from './recent-requests.ts';
 import { StuckLocks } from './stuck-locks.ts';
@@ -62,6 +63,8 @@ const NO_HOST: DoctorHost = { observer: { doctorEvent: () => undefined }, wallMi
 
 /**
  * Finds the locking faults of clients in one partition. It changes neither a lease nor a reply.
+ * `policies/hooks.ts` calls it after each request and committed effect, and the router calls
+ * `doctor-rounds.ts` every tick.
  *
  * Every replica follows the lock history, and remembers the leases that ended without a release
  * (`lapses.ts`) and who releases the others (`habits.ts`). The leader compares each finished

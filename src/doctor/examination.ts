@@ -5,9 +5,10 @@ import { grantedAtMs, isAcquired, isForSession, isGrantTo } from '../keyspace/gr
 import { findHold } from '../keyspace/holders.ts';
 import type { Keyspace } from '../keyspace/keyspace.ts';
 import { type Lease, leaseOfHold, NEVER } from '../keyspace/lease.ts';
+import type { Purpose } from '../keyspace/lock-watcher.ts';
 import { type Change, changeBetween, type Encounter } from '../keyspace/lock-watcher.ts';
 import type { RefusalTable } from './activity.ts';
-import type { Call, ClientWork, CommandRunner, Intent, Purpose } from './call.ts';
+import type { Call, ClientWork, CommandRunner, Intent } from './call.ts';
 import { findAcquirer, isSameClient, isSameProcess, type Sender, senderOf } from './client.ts';
 import type { Copies } from './copies.ts';
 import { type Habits, isRegular } from './habits.ts';

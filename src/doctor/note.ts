@@ -1,6 +1,5 @@
 import type { ByteString } from '../base/byte-string.ts';
 import { type FindingField, findingFieldList } from '../base/finding-fields.ts';
-import type { AppliedEffect, PublishEffect } from '../keyspace/effect.ts';
 import type { Client } from './client.ts';
 import { type Evidence, type Finding, findingKinds } from './finding.ts';
 import type { Habits } from './habits.ts';
@@ -10,14 +9,6 @@ import type { Habits } from './habits.ts';
  * conclusions to the other replicas as messages on a shard channel. They are therefore committed
  * together with the request, and need no kind of effect of their own.
  */
-
-export const noteChannel = '__fencepost__:doctor';
-
-type NoteEffect = PublishEffect & { readonly channel: typeof noteChannel };
-
-export function isNote(effect: AppliedEffect): effect is NoteEffect {
-  return effect.kind === 'spublish' && effect.channel === noteChannel;
-}
 
 export interface Note {
   readonly db: number;

@@ -21,7 +21,7 @@ export function isBug(thrown: unknown): boolean {
   return !(thrown instanceof TrialOver || thrown instanceof TimeLimitExceeded);
 }
 
-/** Limits the damage of a bug in a command or in the doctor, on the leader of a partition. */
+/** Limits the damage of a bug in a command or in an observer, on the leader of a partition. */
 export class Containment {
   readonly #meta: PartitionContext;
   readonly #reply: ErrorReply;
@@ -55,12 +55,12 @@ export class Containment {
   }
 
   /**
-   * Removes all that the doctor has added to the turn, such as half a dry run. The doctor has no
-   * savepoint, because that would cost every request time.
+   * Removes all that an observer has added to the turn, such as half a dry run. It has no
+   * attempt, because that would cost every request time.
    *
-   * @param effectCount the number of effects in this turn before the doctor began
+   * @param effectCount the number of effects in this turn before the observer began
    */
-  failDoctor(context: PartitionContext, thrown: unknown, effectCount: number): void {
+  failObserver(context: PartitionContext, thrown: unknown, effectCount: number): void {
     const { keyspace } = context;
     this.#report(context, { source: 'doctor', thrown });
     if (keyspace.effectCount > effectCount) keyspace.rebuild(effectCount);

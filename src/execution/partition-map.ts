@@ -1,7 +1,6 @@
 import type { ByteString } from '../base/byte-string.ts';
 import { assert } from '../base/errors.ts';
 import type { Meter } from '../base/meter.ts';
-import { timing } from '../base/timing.ts';
 import { Attempt } from '../commands/attempt.ts';
 import {
   type Command,
@@ -10,10 +9,10 @@ import {
   type PartitionCommand,
 } from '../commands/command.ts';
 import type { Caller, Counted, KeyContext, ServerPort, WaitedKey } from '../commands/context.ts';
-import type { Doctor } from '../doctor/doctor.ts';
 import type { Keyspace } from '../keyspace/keyspace.ts';
 import { partitionOfSlot, slotOf } from '../keyspace/slot.ts';
 import type { Partition } from '../partition/partition.ts';
+import type { Policies, PolicyHost } from '../policies/hooks.ts';
 import { nodeOf } from '../raft/types.ts';
 import type { PeerPort } from './forwarding-protocol.ts';
 import { type WaitingRequest, WaitQueue } from './wait-queue.ts';
@@ -23,7 +22,7 @@ export function isPartitionCommand(command: Command | undefined): command is Par
 }
 
 export interface ContextOptions {
-  readonly server: ServerPort;
+  readonly server: PolicyHost;
   readonly commands: CommandTable;
   /** The wall clock in ms since 1970 at the time of the turn. */
   readonly wallMs: () => number;
@@ -63,13 +62,8 @@ export class PartitionMap {
     this.#unreachableCount = unreachableCount;
   }
 
-  /** The clients of a failed node send their requests again, perhaps after their leases. */
   noteFailover(): void {
-    for (const { partition, doctor, keyspace } of this.data) {
-      const untilMs = keyspace.nowMs;
-      const fromMs = untilMs - timing.expiryDelayMsMax;
-      if (partition.ready) doctor.recent.noteFailover({ fromMs, untilMs });
-    }
+    for (const { partition, policies } of this.data) if (partition.ready) policies.nodeFailed();
   }
 
   get(id: number): PartitionContext {
@@ -103,6 +97,7 @@ export class PartitionMap {
  */
 export class PartitionContext implements KeyContext {
   readonly partition: Partition;
+  readonly policies: Policies;
   readonly queue: WaitQueue;
   /** The run of the current request. */
   readonly attempt: Attempt = new Attempt(this);
@@ -113,6 +108,7 @@ export class PartitionContext implements KeyContext {
   readonly #map: PartitionMap;
   readonly #wallMs: () => number;
   #caller: Caller | undefined;
+  hooks: Policies | undefined;
   db = 0;
   nodeId = 0;
   within: KeyContext['within'] = 'nothing';
@@ -133,16 +129,8 @@ export class PartitionContext implements KeyContext {
     this.#meta = meta;
     this.#map = map;
     this.#wallMs = wallMs;
-    partition.doctor.start(server);
-    partition.guard.server = server;
-  }
-
-  get doctor(): Doctor {
-    return this.partition.doctor;
-  }
-
-  get guard(): KeyContext['guard'] {
-    return this.within === 'dry-run' ? undefined : this.partition.guard;
+    this.policies = partition.policies;
+    this.policies.start(server, meta.policies);
   }
 
   /** An installed snapshot replaces the keyspace. */
@@ -212,6 +200,7 @@ export class PartitionContext implements KeyContext {
     this.#caller = caller;
     this.db = db;
     this.within = within;
+    this.hooks = within === 'dry-run' ? undefined : this.policies;
     this.nodeId = nodeId;
     this.hasWaited = hasWaited;
     this.isEphemeral = this.server.isEphemeral === true;

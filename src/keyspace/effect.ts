@@ -71,6 +71,15 @@ export type AppliedEffect =
 
 export type PublishEffect = Extract<Effect, { kind: 'publish' | 'spublish' }>;
 
+/** A policy sends its notes to the other replicas on this channel. Clients can't use it. */
+export const noteChannel = '__fencepost__:doctor';
+
+type NoteEffect = PublishEffect & { readonly channel: typeof noteChannel };
+
+export function isNote(effect: AppliedEffect): effect is NoteEffect {
+  return effect.kind === 'spublish' && effect.channel === noteChannel;
+}
+
 /** An effect that changes a single key. */
 export type KeyEffect = EditEffect | AppliedKeyEffect;
 

@@ -3,7 +3,7 @@ import { assert } from '../base/errors.ts';
 import type { Collection, Draft } from './collections/collection.ts';
 import type { Element } from './collections/element.ts';
 import { collectionOf, headerOf, packStrings } from './collections/packed.ts';
-import { isGrantOf } from './grant.ts';
+import { grantedAtMs, isGrantOf } from './grant.ts';
 import { type Hold, holdOf, type OwnedHold, valueOfHold } from './hold.ts';
 import { type Lease, leaseOf, NEVER } from './lease.ts';
 
@@ -171,3 +171,12 @@ function missingIn(collection: Collection, elements: readonly Element[]): Elemen
     return other?.value !== value || other.score !== score;
   });
 }
+
+/** Returns when the lock was acquired by the holder that has had it longest; 0 if unknown. */
+export function heldSinceMs(lease: Lease): number {
+  if (lease.type !== 'holders') return grantedAtMs(lease);
+  // The holders are ordered by their expiry, so the oldest is usually near one of the ends.
+  return Math.min(...outerHoldersOf(lease, comparedHolderCount).map(grantedAtMs));
+}
+
+export const comparedHolderCount = 8;

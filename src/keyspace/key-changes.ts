@@ -6,7 +6,7 @@ import { type Lease, NEVER } from './lease.ts';
 import { isInternalRecord } from './reserve.ts';
 
 /*
- * Sums up the effects of the request that has just run, so that the rule for late commands treats
+ * Sums up the effects of the request that has just run, so that a policy treats
  * commands, scripts and transactions alike.
  */
 
@@ -22,7 +22,7 @@ export interface KeyChange extends Pick<Lease, 'db' | 'key'> {
 }
 
 /**
- * Leaves out expiries, and the records of votes and of the guard, which no client writes.
+ * Leaves out expiries, and the records of policies, which no client writes.
  *
  * @param firstEffect the position of the request's first effect in the turn
  */

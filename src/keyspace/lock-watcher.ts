@@ -5,11 +5,41 @@ import type { Cause, LockEvent } from './lock-history.ts';
 /** What a request does to a lease. `extend` includes the removal of its expiry. */
 export type Change = 'release' | 'extend' | 'shorten' | 'replace';
 
+/**
+ * What a call means if its key is a lock. Policies need that where the result
+ * doesn't show it, for example because the key was free.
+ */
+export type Purpose =
+  /** Deletes the key, whoever holds it: DEL, UNLINK, GETDEL, and DELEX without a condition. */
+  | 'delete'
+  /** Sets or removes the expiry, whoever holds the key: EXPIRE, PERSIST. */
+  | 'expire'
+  /** Both `read` and `expire`: GETEX with an option. */
+  | 'refresh'
+  /** Stores a string, as a lock or as a cached value: SET, SETNX, MSETEX. */
+  | 'store'
+  /** Adds to the number in a string, so the key is a counter and not a lock: INCR, DECRBY. */
+  | 'count'
+  /** Acquires a lock, and may wait for it: KLOCK, KMLOCK. */
+  | 'lock'
+  /** Ends a lease on behalf of an operator: KFORCE. */
+  | 'force'
+  /** Runs a script that may write, and so may do any of the above: EVAL, EVALSHA. */
+  | 'script'
+  /** Any other write, such as DELIFEQ, KEXTEND or HDEL. Only its result shows what it means. */
+  | 'edit'
+  /** Returns the value, so the client can compare the owner itself: GET, MGET. */
+  | 'read'
+  /** Returns whether the lock is taken: EXISTS. */
+  | 'probe'
+  /** Any other call that changes no key, such as TTL or EVAL_RO. */
+  | 'none';
+
 /** A lease that the current request has met, as it was before. */
 export type Encounter =
   /** The request has changed the lease, or has been refused the lock because of it. */
   | { readonly kind: 'change' | 'refusal'; readonly lease: Lease }
-  /** The guard has blocked this change. */
+  /** A policy has blocked this change. */
   | { readonly kind: 'blocked'; readonly lease: Lease; readonly change: Change };
 
 /** A committed change of a lease. The hold of one of several owners is a string. */
@@ -24,7 +54,7 @@ export interface LeaseChange {
   readonly atMs: number;
 }
 
-/** Follows the lock history of a partition. `doctor/doctor.ts` implements it. */
+/** Follows the lock history of a partition. */
 export interface LockWatcher {
   /** Called for a lease that replaces no other, unless its lock can have several holders. */
   leaseGranted(lease: Lease): void;

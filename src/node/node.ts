@@ -10,6 +10,7 @@ import type { ServerPort } from '../commands/context.ts';
 import type { ClusterView, UsersFileState } from '../commands/server/cluster-view.ts';
 import type { KeyspaceOptions } from '../keyspace/keyspace.ts';
 import type { Partition, PartitionListener } from '../partition/partition.ts';
+import type { PolicyHost } from '../policies/hooks.ts';
 import { Backups } from '../recovery/backup.ts';
 import { Checkpointer } from '../recovery/checkpointer.ts';
 import { findTokenWarning, tokenFloorAt } from '../recovery/clock-tokens.ts';
@@ -66,7 +67,7 @@ export interface NodeOptions extends OpenOptions, ProcessLoop {
 /** The parts of the server that a node needs to run commands. */
 export interface NodeHost {
   readonly commands: CommandTable;
-  readonly server: ServerPort;
+  readonly server: PolicyHost;
   /** Memory used by client connections, in bytes. */
   readonly connectionBytes: () => number;
 }

@@ -131,7 +131,7 @@ function partitionStatus(partition: Partition): PartitionStatus {
   const { lastToken } = committed;
   const log = { term, lastIndex, commitIndex, appliedIndex, lastToken };
   const kindCounts = committed.kindCounts();
-  const stuckCount = ready ? partition.doctor.stuck.reportedCount : 0;
+  const stuckCount = ready ? partition.policies.doctor.stuck.reportedCount : 0;
   return { id, ready, ...log, leaseCount, kindCounts, stuckCount, waitingCount, counts };
 }
 

@@ -1,5 +1,4 @@
-import { isNote } from '../doctor/note.ts';
-import type { Effect } from '../keyspace/effect.ts';
+import { type Effect, isNote } from '../keyspace/effect.ts';
 
 /** In ascending order. The position is part of the peer protocol. */
 export const interests = ['nothing', 'messages', 'changes'] as const;

@@ -2,11 +2,6 @@ import type { ByteString } from '../base/byte-string.ts';
 import { AssertionError, assert, assertNever } from '../base/errors.ts';
 import { limits } from '../base/limits.ts';
 import { timing } from '../base/timing.ts';
-import { Guard } from '../commands/guard/guard.ts';
-import { renewKeyRecord } from '../commands/guard/guard-record.ts';
-import { renewRecord } from '../commands/votes/vote-record.ts';
-import { Doctor } from '../doctor/doctor.ts';
-import { isNote } from '../doctor/note.ts';
 import { type CommittedState, databaseCountWithHidden } from '../keyspace/committed-state.ts';
 import {
   type AppliedEffect,
@@ -20,7 +15,7 @@ import type { EffectListener } from '../keyspace/effect-recorder.ts';
 import type { Keyspace } from '../keyspace/keyspace.ts';
 import { type Lease, type Token, tokenOf } from '../keyspace/lease.ts';
 import type { LockEventListener } from '../keyspace/lock-history.ts';
-import { RecentWrites } from '../policies/late/recent-writes.ts';
+import { Policies, type PolicyOptions } from '../policies/hooks.ts';
 import type { Raft } from '../raft/raft.ts';
 import type { Output } from '../raft/replica.ts';
 import {
@@ -74,18 +69,10 @@ export interface PartitionListener {
   readonly onLockEvent?: LockEventListener | undefined;
 }
 
-export interface PartitionOptions {
-  readonly id: number;
+export interface PartitionOptions extends PolicyOptions {
   readonly raft: Raft;
-  /** Whether this is the only replica, now and in the future. By default, it isn't. */
-  readonly isOnlyReplica?: boolean | undefined;
-  /** The number of data partitions, which share the memory of their doctors. By default, 1. */
-  readonly partitionCount?: number;
-  readonly keyspace: Keyspace;
-  /** The index of the last entry in the checkpoint from which the keyspace was restored. */
   readonly appliedIndex: Index;
   readonly appliedTerm: Term;
-  readonly appliedTimeMs: number;
   readonly monotonicMs: number;
   /** How long a new leader pauses log time if any lease can expire. */
   readonly graceMs: number;
@@ -109,10 +96,7 @@ const NO_PAYLOAD = Buffer.alloc(0);
 export class Partition {
   readonly id: number;
   readonly raft: Raft;
-  readonly doctor: Doctor;
-  readonly guard: Guard;
-  /** Undefined in partition 0, and on a single node, where no request overtakes a delayed one. */
-  readonly writes: RecentWrites | undefined;
+  readonly policies: Policies;
   readonly samples = new StateSamples();
   /** Running totals since the start. */
   readonly counts = {
@@ -195,22 +179,13 @@ export class Partition {
     this.#invalidations = (isInternal ? undefined : listener?.invalidations) ?? NO_INVALIDATIONS;
     this.#onSkip = isInternal ? undefined : listener?.onSkip;
     this.#onMetaChange = isInternal ? listener?.onMetaChange : undefined;
-    this.doctor = new Doctor(
-      (db, key) => this.#keyspace.committed.find(db, key),
-      options.partitionCount,
-    );
-    this.doctor.extensions.restart(options.appliedTimeMs);
-    this.guard = new Guard(this.doctor, options.partitionCount);
-    if (!isInternal) this.#watchLocks();
+    this.policies = new Policies(options);
     this.#lostToken = options.lostToken;
     this.#appliedIndex = options.appliedIndex;
     this.#scriptsIndex = options.appliedIndex;
     this.#appliedTerm = options.appliedTerm;
     this.#compaction = new Compaction(options.raft, options.appliedIndex);
     this.isOnlyReplica = options.isOnlyReplica ?? false;
-    const { keyspace, appliedIndex, partitionCount = 1 } = options;
-    const hasLateRequests = !this.isOnlyReplica && !isInternal;
-    if (hasLateRequests) this.writes = new RecentWrites(keyspace, appliedIndex, partitionCount);
     const { databaseCount } = options.keyspace.committed;
     this.#foreign = new DecodedEffects(databaseCountWithHidden(databaseCount));
     this.#appliedTimeMs = options.appliedTimeMs;
@@ -315,7 +290,7 @@ export class Partition {
     if (this.#isCommitUnannounced) this.raft.announceIfIdle();
     this.#isCommitUnannounced = false;
     this.#keyspace.committed.packUnused();
-    this.writes?.tick();
+    this.policies.tick();
     this.raft.tick(writeTicks);
     if (!this.raft.hasOutputToSend) this.#followRole();
   }
@@ -487,15 +462,12 @@ export class Partition {
     // A snapshot doesn't show which entries it contains.
     this.#held.loseDoubted('unknown', leaderLost);
     this.counts.installedSnapshots += 1;
-    this.doctor.resetSince();
-    this.doctor.extensions.restart(place.timeMs);
-    this.doctor.refusals.restart(place.timeMs);
     this.#keyspace = this.#keyspace.withCommitted(committed);
-    this.writes?.restart(this.#keyspace, place.index);
     this.#appliedIndex = place.index;
     this.#scriptsIndex = place.index;
     this.#appliedTerm = place.term;
     this.#appliedTimeMs = place.timeMs;
+    this.policies.snapshotInstalled(this);
     this.#compaction.restart(place.index);
     this.#clock.anchor(place.timeMs, this.#monotonicMs);
     this.#onMetaChange?.(committed);
@@ -533,17 +505,6 @@ export class Partition {
     this.#hasDiverged = true;
     this.#ready = false;
     this.raft.becomeReluctant();
-  }
-
-  #watchLocks(): void {
-    const { doctor, guard } = this;
-    this.#keyspace.watcher = doctor;
-    this.#keyspace.renew = (keyspace, record) =>
-      renewRecord(keyspace, record, doctor) || renewKeyRecord(keyspace, record);
-    this.#keyspace.onExpiry = (keyspace, lease) => {
-      doctor.leaseExpired(lease);
-      guard.leaseExpired(keyspace, lease);
-    };
   }
 
   /**
@@ -614,19 +575,13 @@ export class Partition {
     const isNewTerm = entry.term > this.#appliedTerm;
     if (isNewTerm) {
       this.#held.decide(this.#appliedIndex);
-      // A lease that is overdue has been waiting for requests, which the failover delays further.
-      const dueMs = this.#keyspace.committed.nextExpiryMs || Number.POSITIVE_INFINITY;
-      const fromMs = Math.min(this.#appliedTimeMs, dueMs - 1);
-      this.doctor.recent.noteNewTerm({ fromMs, untilMs: entry.timeMs });
-      // Log time stands still during a failover, so an older lease may have this entry's time.
-      this.doctor.refusals.restart(entry.timeMs + Number(this.#keyspace.committed.lastToken > 0));
+      this.policies.termBegan({ fromMs: this.#appliedTimeMs, untilMs: entry.timeMs });
     }
     if (entry.kind === 'effects') {
       const own = entry.term === this.#ledTerm && this.#keyspace.oldestPendingIndex === entry.index;
       const tell: EffectListener = (effect, previous) => {
-        if (!own) this.writes?.noteApplied(effect, previous, entry.index);
-        if (isNote(effect)) this.doctor.commit(effect.message, own, this.#keyspace.committed);
-        else this.#tell(effect, previous, entry.index);
+        const isPublic = this.policies.applied(effect, previous, entry.index, own);
+        if (isPublic) this.#tell(effect, previous, entry.index);
       };
       this.#author = '';
       this.#keyspace.committed.entryIndex = entry.index;

@@ -8,7 +8,7 @@ import {
   prepareArguments,
 } from '../commands/command.ts';
 import { type CommandWork, copyOfCaller, NOT_REPORTED } from '../commands/connection/work.ts';
-import type { QueuedCommand, ServerPort, SessionPort, WatchedKey } from '../commands/context.ts';
+import type { QueuedCommand, SessionPort, WatchedKey } from '../commands/context.ts';
 import { cursorPartition, cursorReply } from '../commands/keys/keys.ts';
 import { isSessionLock, withoutHeartbeat } from '../commands/locks/locks.ts';
 import { isLongKey } from '../commands/size-limits.ts';
@@ -31,6 +31,7 @@ import { WaitClock } from '../partition/log-clock.ts';
 import type { Partition } from '../partition/partition.ts';
 import { uncertain } from '../partition/waiter.ts';
 import { DoctorRounds } from '../policies/doctor/doctor-rounds.ts';
+import type { PolicyHost } from '../policies/hooks.ts';
 import { Pauses } from '../policies/late/pauses.ts';
 import { RollAnswers } from '../policies/late/roll-call.ts';
 import { type ErrorReply, NONE, OK, ownError, type Reply } from '../resp/reply.ts';
@@ -48,7 +49,7 @@ export interface RouterOptions {
   /** Partition 0, which stores cluster-wide state, followed by the data partitions. */
   readonly partitions: readonly Partition[];
   readonly commands: CommandTable;
-  readonly server: ServerPort;
+  readonly server: PolicyHost;
   /** The wall-clock time of the turn, in ms since the Unix epoch. */
   readonly wallMs: () => number;
   /** Starts the node's turn if none is open, and sets the time of every partition. */
@@ -128,7 +129,7 @@ export class Router {
     this.#rounds = new DoctorRounds({
       partitions: partitions.data,
       ask: (context, args) => this.#ask(context, args),
-      onBug: (...bug) => execution.containment.failDoctor(...bug),
+      onBug: (...bug) => execution.containment.failObserver(...bug),
     });
     this.waits = new ClientWaits(clock, turn);
     this.#connectionLocks = new ConnectionLocks({

@@ -23,21 +23,6 @@ export function findKnownScript(sha1: ByteString): KnownScript | undefined {
   return bySha1.get(sha1);
 }
 
-/** What is certain about the library that has sent a script. */
-export type Library =
-  /** It always creates a random owner itself. */
-  | 'unique'
-  /** In addition, it never uses an owner again after it has sent a release. */
-  | 'one-hold';
-
-/**
- * Recognizes the scripts of node-redlock 4 and 5, and of their forks. Those of older versions are
- * the scripts of many other programs.
- */
-export function findLibrary(sha1: ByteString): Library | undefined {
-  return libraries.get(sha1);
-}
-
 /**
  * A native implementation of a lock script. It reads the same keys in the same order as the script,
  * and leaves the same effects. For unusual arguments, it returns undefined before it reads
@@ -249,7 +234,7 @@ function positiveMs(text: ByteString): number | undefined {
 }
 
 /** Version 4 releases after each failed attempt, and keeps its owner for the next one. */
-const redlock4Scripts: readonly KnownScript[] = [
+export const redlock4Scripts: readonly KnownScript[] = [
   {
     name: 'redlock 4.2.0: lock',
     sha1: 'e5a322e2634ef59a516e8ea150cb085afafee684',
@@ -267,7 +252,7 @@ const redlock4Scripts: readonly KnownScript[] = [
   },
 ];
 
-const redlock5Scripts: readonly KnownScript[] = [
+export const redlock5Scripts: readonly KnownScript[] = [
   {
     name: 'redlock 5.0.0-beta.2: acquire',
     sha1: '96da70f7716f27d278a5218544df37fd8b0a5e4c',
@@ -299,13 +284,6 @@ const redlock5Scripts: readonly KnownScript[] = [
     run: selectingDatabase(releaseAll),
   },
 ];
-
-const libraries: ReadonlyMap<ByteString, Library> = new Map([
-  ...redlock4Scripts.map(({ sha1 }) => [sha1, 'unique'] as const),
-  // The script with which redlock 4.0.0 acquires a lock. Votes then apply to all other scripts.
-  ['d01fb69e6ecc8bad3ca9bacba9f4f9e96862313f', 'unique'],
-  ...redlock5Scripts.map(({ sha1 }) => [sha1, 'one-hold'] as const),
-]);
 
 export const knownScripts: readonly KnownScript[] = [
   {

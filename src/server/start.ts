@@ -1,13 +1,13 @@
 import { performance } from 'node:perf_hooks';
 import type { FencepostError } from '../base/errors.ts';
 import { createCommandTable } from '../commands/command.ts';
-import { allCommands } from '../commands/table.ts';
 import { clusterSettings } from '../config/config.ts';
 import type { ReadFile } from '../config/secret-files.ts';
 import { FolderWatch } from '../node/folder-watch.ts';
 import { limitHeapGrowth } from '../node/memory.ts';
 import { createLoop, Node } from '../node/node.ts';
 import type { PartitionListener } from '../partition/partition.ts';
+import { allCommands } from '../policies/hooks.ts';
 import { AuditLog } from '../telemetry/audit-log.ts';
 import { BugLog } from '../telemetry/bug-log.ts';
 import { sampleMs } from '../telemetry/info.ts';

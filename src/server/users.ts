@@ -9,7 +9,6 @@ import { decodeText, encodeText } from '../base/lossless-text.ts';
 import { decodeSavedText, placeOf } from '../base/saved-text.ts';
 import { createCommandTable } from '../commands/command.ts';
 import type { UsersFileState } from '../commands/server/cluster-view.ts';
-import { allCommands } from '../commands/table.ts';
 import { loadRequest } from '../commands/users/acl.ts';
 import { FIRST_USER } from '../commands/users/user.ts';
 import {
@@ -24,6 +23,7 @@ import type { ConnectionServices } from '../connection/connection.ts';
 import { decodeEffects, type Effect } from '../keyspace/effect.ts';
 import type { RunningNode } from '../node/node.ts';
 import type { Partition } from '../partition/partition.ts';
+import { allCommands } from '../policies/hooks.ts';
 import type { Worker } from '../scheduler/work-queue.ts';
 import { replaceFile } from '../store/replace-file.ts';
 

@@ -7,9 +7,9 @@ import { clientOptions } from '../../src/cli/connection-options.ts';
 import { redisServerOf } from '../../src/cli/operate/redis-servers.ts';
 import { isRepeatable, keyPositionsOf } from '../../src/client/command-keys.ts';
 import { readSettings } from '../../src/client/settings.ts';
-import { allCommands } from '../../src/commands/table.ts';
 import { FencepostClient as DeprecatedClient } from '../../src/deprecated.ts';
 import { FencepostClient } from '../../src/index.ts';
+import { allCommands } from '../../src/policies/hooks.ts';
 import { findFreePort } from '../harness/free-port.ts';
 import { type ServerProcess, startServer } from '../harness/server-process.ts';
 

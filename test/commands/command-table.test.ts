@@ -7,7 +7,7 @@ import {
   SpellingMap,
 } from '../../src/commands/command.ts';
 import { kfence } from '../../src/commands/locks/fence.ts';
-import { allCommands } from '../../src/commands/table.ts';
+import { allCommands } from '../../src/policies/hooks.ts';
 
 test('the session commands that scripts may call need only the caller, except SELECT', () => {
   const all = createCommandTable(allCommands).all.flatMap((each) => each.subcommands ?? each);

@@ -15,10 +15,10 @@ import type {
   SessionContext,
   SessionPort,
 } from '../../src/commands/context.ts';
-import { allCommands } from '../../src/commands/table.ts';
 import { Users } from '../../src/commands/users/users.ts';
 import { CommittedState } from '../../src/keyspace/committed-state.ts';
 import { Keyspace } from '../../src/keyspace/keyspace.ts';
+import { allCommands } from '../../src/policies/hooks.ts';
 import { error, OK, type Reply } from '../../src/resp/reply.ts';
 import { Prng } from '../harness/prng.ts';
 import { sha1Hex, sha256Hex } from '../harness/request.ts';

@@ -45,7 +45,7 @@ function play(story: string): { clinic: Clinic; notes: readonly Note[] } {
     u2: clinic.open(),
   };
   const notes: Note[] = [];
-  const { doctor } = clinic.cluster.node(1).partition(1);
+  const { doctor } = clinic.cluster.node(1).partition(1).policies;
   const publish = doctor.publish.bind(doctor);
   doctor.publish = (keyspace, note) => {
     notes.push(note);
@@ -387,7 +387,9 @@ test.each([
   ['may have been sent twice', `100; ${held}; failover; b SET k B NX; b DEL k; a DEL k`, false],
 ])("whether a victim's release is a surplus if it %s", (_, story, isSurplus) => {
   const { nodes } = play(story).clinic.cluster;
-  expect(nodes.some((node) => node.partition(1).doctor.recent.hasHadSurplus('k'))).toBe(isSurplus);
+  expect(nodes.some((node) => node.partition(1).policies.doctor.recent.hasHadSurplus('k'))).toBe(
+    isSurplus,
+  );
 });
 
 test('the finding of a blocked release names the guard', () => {
@@ -397,7 +399,7 @@ test('the finding of a blocked release names the guard', () => {
 
 test('a deletion leaves no note while keys like it lapse too often', () => {
   const { clinic, notes } = play(held);
-  const { lapses } = clinic.cluster.node(1).partition(1).doctor;
+  const { lapses } = clinic.cluster.node(1).partition(1).policies.doctor;
   lapses.hasRoomFor = () => false;
   expect(clinic.mailer.say('DEL k')).toBe(1);
   expect(notes).toEqual([]);

@@ -2,7 +2,8 @@ import { expect, test } from 'vitest';
 import { limits } from '../../src/base/limits.ts';
 import { patternOf } from '../../src/doctor/finding.ts';
 import { GroupRates, groupOf } from '../../src/doctor/key-groups.ts';
-import { decodeNote, noteChannel } from '../../src/doctor/note.ts';
+import { decodeNote } from '../../src/doctor/note.ts';
+import { noteChannel } from '../../src/keyspace/effect.ts';
 import { Clinic, RELEASE } from './clinic.ts';
 
 test.each([
@@ -102,8 +103,9 @@ test('a flood of throttles displaces the lapse of no other key', () => {
     clinic.wait(100);
   }
   const remembered = (key: string): number =>
-    clinic.cluster.node(1).partitions.flatMap(({ doctor }) => doctor.lapses.of({ db: 0, key }, 0))
-      .length;
+    clinic.cluster
+      .node(1)
+      .partitions.flatMap(({ policies: { doctor } }) => doctor.lapses.of({ db: 0, key }, 0)).length;
   expect([remembered('{k}:throttle:0:1'), remembered('{k}:throttle:4:1000')]).toEqual([0, 1]);
   clinic.billing.say('DEL {k}');
   expect(clinic.summary()).toEqual(['lock-taken-away billing 1 !']);
@@ -118,7 +120,7 @@ test.each([2, 5_000])('the lapse of a set of %i members keeps none of them', (co
   clinic.wait(1_500);
   const lapses = clinic.cluster
     .node(1)
-    .partitions.flatMap(({ doctor }) => doctor.lapses.of({ db: 0, key: 'k' }, 0));
+    .partitions.flatMap(({ policies: { doctor } }) => doctor.lapses.of({ db: 0, key: 'k' }, 0));
   expect(lapses.map(({ lease }) => [lease.value, lease.elements?.size])).toEqual([['', undefined]]);
 });
 

@@ -1,11 +1,13 @@
 import assert from 'node:assert';
 import { readFileSync } from 'node:fs';
 import { describe, expect, onTestFinished, test, vi } from 'vitest';
-import { kdoctor } from '../../src/commands/locks/kdoctor.ts';
+import { createKdoctor } from '../../src/commands/locks/kdoctor.ts';
 import { decodeNote, encodeNote } from '../../src/doctor/note.ts';
 import { bulk } from '../../src/resp/reply.ts';
 import { shownReply } from '../harness/small-client.ts';
 import { Clinic } from './clinic.ts';
+
+const kdoctor = createKdoctor(() => undefined);
 
 test('a note about a blocked change has the fields that nodes of 0.4.0 expect', () => {
   const subject = { db: 0, key: 'job', client: { host: '127.0.0.1', user: 'default', name: '' } };
@@ -23,7 +25,7 @@ describe('a late DEL, for which the note, the part and the group of 0.4.0 are re
   /** Returns what this release sends to its peers after the same requests. */
   function play(): { readonly note: unknown; readonly part: unknown } {
     const clinic = new Clinic().handOver();
-    const commit = vi.spyOn(clinic.cluster.node(1).partition(1).doctor, 'commit');
+    const commit = vi.spyOn(clinic.cluster.node(1).partition(1).policies.doctor, 'commit');
     const merge = vi.spyOn(command, 'merge');
     onTestFinished(() => merge.mockRestore());
     clinic.billing.say('DEL k');
@@ -43,7 +45,10 @@ describe('a late DEL, for which the note, the part and the group of 0.4.0 are re
 
   test('the note of 0.4.0 becomes the same group, with its fields in the same order', () => {
     const clinic = new Clinic();
-    const { doctor, keyspace } = clinic.cluster.node(1).partition(1);
+    const {
+      policies: { doctor },
+      keyspace,
+    } = clinic.cluster.node(1).partition(1);
     doctor.commit(JSON.stringify(old.note), false, keyspace.committed);
     const expected = Object.entries(old.group);
     expect(Object.entries(clinic.groups()[0] ?? {}).slice(0, expected.length)).toEqual(expected);

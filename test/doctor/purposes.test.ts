@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest';
 import { type Command, hasKeys, keyUsesOf, purposeOf } from '../../src/commands/command.ts';
-import { allCommands } from '../../src/commands/table.ts';
+import { allCommands } from '../../src/policies/hooks.ts';
 import { Clinic, RANDOM_A, RANDOM_B } from './clinic.ts';
 
 const collectionGroups: readonly string[] = ['hash', 'list', 'set', 'sorted-set'];

@@ -1,7 +1,6 @@
 import { afterEach, describe, expect, test, vi } from 'vitest';
 import { FatalAssertionError } from '../../src/base/errors.ts';
 import { limits } from '../../src/base/limits.ts';
-import { allCommands } from '../../src/commands/table.ts';
 import { Examination } from '../../src/doctor/examination.ts';
 import { Groups } from '../../src/doctor/groups.ts';
 import { HoldTimes } from '../../src/doctor/hold-times.ts';
@@ -9,6 +8,7 @@ import { Lapses } from '../../src/doctor/lapses.ts';
 import { StuckLocks } from '../../src/doctor/stuck-locks.ts';
 import { Keyspace } from '../../src/keyspace/keyspace.ts';
 import { Overlay } from '../../src/keyspace/overlay.ts';
+import { allCommands } from '../../src/policies/hooks.ts';
 import { RedlockDetector } from '../../src/policies/redlock/redlock-detector.ts';
 import { RANDOM_A, RELEASE } from '../doctor/clinic.ts';
 import { type Answer, plainReply, shownReply } from '../harness/small-client.ts';

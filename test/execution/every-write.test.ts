@@ -1,7 +1,7 @@
 import { expect, onTestFinished, test, vi } from 'vitest';
 import { createCommandTable } from '../../src/commands/command.ts';
-import { allCommands } from '../../src/commands/table.ts';
 import { EffectRecorder } from '../../src/keyspace/effect-recorder.ts';
+import { allCommands } from '../../src/policies/hooks.ts';
 import { calls, runTrial, type Trial, trials } from './write-trials.ts';
 
 test('the trials call every command that writes', () => {

@@ -1,12 +1,12 @@
 import { AssertionError } from '../../src/base/errors.ts';
 import { type Command, createCommandTable } from '../../src/commands/command.ts';
 import type { Bug, KeyContext } from '../../src/commands/context.ts';
-import { allCommands } from '../../src/commands/table.ts';
 import { isPartitionCommand } from '../../src/execution/partition-map.ts';
 import { EffectRecorder } from '../../src/keyspace/effect-recorder.ts';
 import { KeyTable } from '../../src/keyspace/key-table.ts';
 import { Overlay } from '../../src/keyspace/overlay.ts';
 import { Watches } from '../../src/keyspace/watches.ts';
+import { allCommands } from '../../src/policies/hooks.ts';
 import { SmallCluster, type SmallClusterOptions } from '../harness/small-cluster.ts';
 
 /** The methods that change the uncommitted state, including those that undo a change. */

@@ -1,11 +1,11 @@
 import { expect, test } from 'vitest';
 import { NOT_REPORTED } from '../../src/commands/connection/work.ts';
-import { allCommands } from '../../src/commands/table.ts';
 import { Request } from '../../src/execution/request.ts';
 import { type WaitingRequest, WaitQueue } from '../../src/execution/wait-queue.ts';
 import { CommittedState } from '../../src/keyspace/committed-state.ts';
 import { Keyspace } from '../../src/keyspace/keyspace.ts';
 import type { Partition } from '../../src/partition/partition.ts';
+import { allCommands } from '../../src/policies/hooks.ts';
 import { checksRealTime, expectRealTimeBelow } from '../harness/real-time.ts';
 
 const count = 3_000;

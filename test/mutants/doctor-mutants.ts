@@ -73,8 +73,8 @@ const guardMutants: readonly Mutant[] = [
     to: 'const regularWeight = 8;',
   }),
   mutant('expiry-forgotten', 'an expired lease leaves no suspect', {
-    file: 'src/partition/partition.ts',
-    from: 'guard.leaseExpired(keyspace, lease);',
+    file: 'src/policies/hooks.ts',
+    from: 'this.guard.leaseExpired(current, lease);',
     to: ';',
   }),
   mutant('forced-lease-forgotten', 'a lease that KFORCE ends leaves no suspect', {

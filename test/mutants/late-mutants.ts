@@ -67,12 +67,12 @@ export const lateMutants: readonly Mutant[] = [
   }),
   simulated('conflict-ignored', 'a late command overwrites a newer write', 3, {
     file: execution,
-    from: 'return writes && applyLateRule(writes, context, request, effectCount);',
-    to: 'return undefined;',
+    from: 'refusal = policies.judge(context, request, firstEffect);',
+    to: ';',
   }),
   simulated('late-transaction-applies', 'a late transaction overwrites a newer write', 3, {
     file: execution,
-    from: 'findRefusal(context, request, firstEffect, false) ?? reply',
+    from: 'context.policies.judge(context, request, firstEffect) ?? reply',
     to: 'reply',
   }),
   compared(
@@ -129,7 +129,7 @@ export const lateMutants: readonly Mutant[] = [
     1,
     {
       file: 'src/commands/locks/locks.ts',
-      from: 'changesGrant || keyspace.hasLateRequests',
+      from: 'changesGrant || keyspace.datesWrites',
       to: 'changesGrant',
     },
     'KUNLOCK',
@@ -149,8 +149,8 @@ export const lateMutants: readonly Mutant[] = [
     'a new leader forgets the elements of the last one',
     1,
     {
-      file: 'src/partition/partition.ts',
-      from: 'this.writes?.noteApplied(effect, previous, entry.index);',
+      file: 'src/policies/hooks.ts',
+      from: 'this.#writes?.noteApplied(effect, previous, index);',
       to: ';',
     },
     'semaphore',

@@ -6,8 +6,8 @@ import type {
   ClusterNode,
   ClusterView,
 } from '../../src/commands/server/cluster-view.ts';
-import { allCommands } from '../../src/commands/table.ts';
 import { Config, clusterSettings } from '../../src/config/config.ts';
+import { allCommands } from '../../src/policies/hooks.ts';
 import { checkMs, Discovery, strandedMs } from '../../src/server/discovery.ts';
 import { switchDelayMs } from '../../src/workarounds/ioredis.ts';
 import { configurationChannel } from '../../src/workarounds/stackexchange-redis.ts';

@@ -1,9 +1,9 @@
 import { type Duplex, duplexPair } from 'node:stream';
 import { type Command, createCommandTable, NO_KEYS } from '../../src/commands/command.ts';
 import type { Session } from '../../src/commands/connection/session.ts';
-import { allCommands } from '../../src/commands/table.ts';
 import type { Connection } from '../../src/connection/connection.ts';
 import type { Keyspace } from '../../src/keyspace/keyspace.ts';
+import { allCommands } from '../../src/policies/hooks.ts';
 import { bulks } from '../../src/resp/reply.ts';
 import { connectStream } from '../../src/server/stream-socket.ts';
 import { SmallCluster } from '../harness/small-cluster.ts';

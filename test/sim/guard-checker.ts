@@ -3,8 +3,14 @@ import { limits } from '../../src/base/limits.ts';
 import { timing } from '../../src/base/timing.ts';
 import type { Client } from '../../src/doctor/client.ts';
 import { type Finding, isSerious } from '../../src/doctor/finding.ts';
-import { decodeNote, type Note, noteChannel } from '../../src/doctor/note.ts';
-import { type AppliedEffect, isKeyEffect, keyOf, leaseAfter } from '../../src/keyspace/effect.ts';
+import { decodeNote, type Note } from '../../src/doctor/note.ts';
+import {
+  type AppliedEffect,
+  isKeyEffect,
+  keyOf,
+  leaseAfter,
+  noteChannel,
+} from '../../src/keyspace/effect.ts';
 import { holderOf } from '../../src/keyspace/grant.ts';
 import { type Lease, NEVER } from '../../src/keyspace/lease.ts';
 import type { Entry } from '../../src/raft/types.ts';

@@ -2,7 +2,6 @@ import { TimeLimit } from '../../src/base/meter.ts';
 import { createCommandTable } from '../../src/commands/command.ts';
 import type { Session } from '../../src/commands/connection/session.ts';
 import type { ServerPort } from '../../src/commands/context.ts';
-import { allCommands } from '../../src/commands/table.ts';
 import { UNLIMITED } from '../../src/commands/users/users.ts';
 import {
   Connection,
@@ -14,6 +13,7 @@ import { Dispatcher } from '../../src/connection/dispatch.ts';
 import { SessionRegistry } from '../../src/connection/session-registry.ts';
 import { Subscriptions } from '../../src/connection/subscriptions.ts';
 import { FailedLogins, UnauthenticatedSessions } from '../../src/connection/unauthenticated.ts';
+import { allCommands, type PolicyHost } from '../../src/policies/hooks.ts';
 import type { Router } from '../../src/routing/router.ts';
 import type { Turn } from '../../src/scheduler/turn.ts';
 import { Monitors } from '../../src/server/monitors.ts';
@@ -45,11 +45,11 @@ const ignore = (): void => undefined;
 /** The connections of one simulated process, and the server functions that their commands use. */
 export class SimServer {
   readonly subscriptions: Subscriptions;
-  readonly port: ServerPort;
+  readonly port: PolicyHost;
   readonly #options: SimServerOptions;
   readonly #registry = new SessionRegistry();
   readonly #sockets = new Map<Session, SimSocket>();
-  readonly #observer: ConnectionObserver = {
+  readonly #observer: ConnectionObserver & PolicyHost['observer'] = {
     monitors: new Monitors({ wallMicros: () => 0, deliveries: noDeliveries }),
     micros: () => 0,
     sessionOpened: ignore,
@@ -96,7 +96,7 @@ export class SimServer {
       },
     };
     // The cast is safe: the commands of simulated clients use only these functions.
-    this.port = server as unknown as ServerPort;
+    this.port = server as unknown as PolicyHost;
   }
 
   /** Starts to accept connections. */

@@ -97,6 +97,7 @@ export const layers: Readonly<Record<string, Layer>> = {
       'keyspace/slot.ts',
       'dial',
       'doctor/owners.ts',
+      'policies/hooks.ts',
       'store',
       'recovery',
       'client',

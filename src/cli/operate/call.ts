@@ -33,7 +33,7 @@ export async function refuseTrailingFlag(
     (word === '-p' && /^\d+$/.test(words[at + 1] ?? ''));
   const [flag] = words.filter(isFlag);
   if (flag === undefined) return;
-  const { allCommands } = await import('../../commands/table.ts');
+  const { allCommands } = await import('../../policies/hooks.ts');
   const { arity = 1 } = allCommands.find(({ name }) => name === words[0]?.toLowerCase()) ?? {};
   const hasValue = !/=|^--(tls|quoted-input)$/.test(flag) && words.at(-1) !== flag;
   if (words.length - (hasValue ? 2 : 1) < Math.abs(arity)) return;

@@ -6,7 +6,7 @@ import {
   hasKeys,
 } from '../../commands/command.ts';
 import { probes, type RedisFamily, redisCommands } from '../../commands/redis-names.ts';
-import { allCommands } from '../../commands/table.ts';
+import { allCommands } from '../../policies/hooks.ts';
 import type { Info } from './redis-servers.ts';
 
 /** A line of `INFO commandstats`. */

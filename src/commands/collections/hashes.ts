@@ -195,7 +195,7 @@ const hincrby: Command = {
     if (value === undefined) return NOT_A_HASH_INTEGER;
     const sum = addIntegers(value, added);
     if (sum === undefined) return OVERFLOW;
-    if (added < 0 && context.keyspace.hasLateRequests) context.keyspace.intents.set(key, 'unlock');
+    if (added < 0) context.keyspace.noteDecrement(key);
     const change = { name, value: String(sum), isCounter: true };
     return storeField(context, key, hash, change) ?? integer(sum);
   },

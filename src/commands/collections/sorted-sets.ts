@@ -13,7 +13,6 @@ import {
   word,
 } from '../command.ts';
 import type { KeyContext } from '../context.ts';
-import { countingVotes } from '../votes/counting-votes.ts';
 import { changeCollection, readCollection } from './collections.ts';
 import { randomElements, SCAN_ARGUMENTS, scanElements } from './element-sampling.ts';
 import { parseScore, storedScore } from './score-ranges.ts';
@@ -157,6 +156,7 @@ const zrem: KeyCommand = {
   name: 'zrem',
   arity: -3,
   flags: ['write', 'fast'],
+  namesOwner: 'always',
   keys: ONE_KEY,
   keyUse: 'RW delete',
   group: 'sorted-set',
@@ -291,7 +291,7 @@ const zscan: Command = {
 export const sortedSetCommands: readonly Command[] = [
   zadd,
   zincrby,
-  countingVotes(zrem),
+  zrem,
   zscore,
   zmscore,
   zrank,

@@ -1,7 +1,7 @@
 import type { ByteString } from '../../base/byte-string.ts';
 import { Glob } from '../../base/glob.ts';
 import { limits } from '../../base/limits.ts';
-import { noteChannel } from '../../doctor/note.ts';
+import { noteChannel } from '../../keyspace/effect.ts';
 import {
   array,
   bulk,

@@ -32,7 +32,8 @@ import {
 } from './guard-record.ts';
 
 /*
- * Decides which changes `--guard-locks` blocks. It blocks two kinds:
+ * Decides which changes `--guard-locks` blocks. `policies/hooks.ts` wraps every write command in
+ * the guard, and reports expiries to it. It blocks two kinds of changes:
  *
  * A lapsed change. Worker A takes a lock with SET NX, and works for too long. Its lease expires,
  * worker B takes the lock, and A then sends DEL. The guard ignores that DEL, so B keeps the lock.
@@ -61,15 +62,17 @@ export const LOCKED = ownError(
 );
 
 /** Returns the command with the guard applied to it. A script's commands are guarded one by one. */
-export function guarding(command: Command): Command {
+export function guarding(
+  command: Command,
+  findGuard: (context: KeyContext) => Guard | undefined,
+): Command {
   if (command.runs !== 'keys' || !command.flags.includes('write')) return command;
   return {
     ...command,
     execute(context: KeyContext, args: readonly ByteString[]) {
-      const { guard, server, caller } = context;
-      const isOff = server.guardedLocks === undefined || guard === undefined;
+      const guard = context.server.guardedLocks && findGuard(context);
       // Commands that the node itself runs have no address, and come from no lapsed holder.
-      if (isOff || caller.peerAddress === '') return command.execute(context, args);
+      if (!guard || context.caller.peerAddress === '') return command.execute(context, args);
       return guard.run({ command, context, args });
     },
   };

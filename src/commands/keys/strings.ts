@@ -34,7 +34,6 @@ import {
 } from '../command.ts';
 import type { KeyContext } from '../context.ts';
 import { VALUE_TOO_LONG } from '../size-limits.ts';
-import { countingVotes } from '../votes/counting-votes.ts';
 import { type ExpiryFormat, isPast, MILLISECONDS, parseExpiry, SECONDS } from './expiry.ts';
 import { addLongDoubles, NOT_A_FLOAT, parseLongDouble } from './long-double.ts';
 import {
@@ -60,6 +59,7 @@ export const set: KeyCommand = {
   name: 'set',
   arity: -3,
   flags: ['write', 'denyoom'],
+  namesOwner: ['NX', 'IFEQ'],
   keys: ONE_KEY,
   keyUseIn: (args) =>
     args.slice(3).some((option) => asciiUpper(option) === 'GET') ? 'RW access update' : 'OW update',
@@ -145,6 +145,7 @@ const setnx: KeyCommand = {
   name: 'setnx',
   arity: 3,
   flags: ['write', 'denyoom', 'fast'],
+  namesOwner: 'always',
   keys: ONE_KEY,
   keyUse: 'OW insert',
   purpose: 'store',
@@ -364,6 +365,7 @@ const msetnx: KeyCommand = {
   name: 'msetnx',
   arity: -3,
   flags: ['write', 'denyoom'],
+  namesOwner: 'always',
   keys: { first: 1, last: -1, step: 2 },
   keyUse: 'OW insert',
   tips: ['request_policy:multi_shard', 'response_policy:agg_min'],
@@ -394,6 +396,7 @@ const msetex: KeyCommand = {
   name: 'msetex',
   arity: -4,
   flags: ['write', 'denyoom', 'movablekeys'],
+  namesOwner: ['NX'],
   keys: { first: 0, last: 0, step: 0, countAt: 1, countedStep: 2 },
   keyUse: 'OW update',
   tips: ['request_policy:multi_shard', 'response_policy:all_succeeded'],
@@ -673,6 +676,7 @@ const delex: KeyCommand = {
   name: 'delex',
   arity: -2,
   flags: ['write', 'fast'],
+  namesOwner: 'always',
   keys: ONE_KEY,
   keyUse: 'RM delete',
   purpose: (args) => (args.length === 2 ? 'delete' : 'edit'),
@@ -704,6 +708,7 @@ const delifeq: KeyCommand = {
   name: 'delifeq',
   arity: 3,
   flags: ['write'],
+  namesOwner: 'always',
   keys: ONE_KEY,
   keyUse: 'RM delete',
   purpose: 'edit',
@@ -722,8 +727,8 @@ const delifeq: KeyCommand = {
 };
 
 export const stringCommands: readonly Command[] = [
-  countingVotes(set, ['NX', 'IFEQ']),
-  countingVotes(setnx),
+  set,
+  setnx,
   setex,
   psetex,
   get,
@@ -732,8 +737,8 @@ export const stringCommands: readonly Command[] = [
   getset,
   mget,
   mset,
-  countingVotes(msetnx),
-  countingVotes(msetex, ['NX']),
+  msetnx,
+  msetex,
   strlen,
   append,
   getrange,
@@ -744,6 +749,6 @@ export const stringCommands: readonly Command[] = [
   decr,
   decrby,
   digest,
-  countingVotes(delex),
-  countingVotes(delifeq),
+  delex,
+  delifeq,
 ];

@@ -3,11 +3,13 @@ import { assert } from '../../base/errors.ts';
 import { type FindingGroup, findingFieldList } from '../../base/finding-fields.ts';
 import { limits } from '../../base/limits.ts';
 import { decodeReport } from '../../doctor/connection-report.ts';
+import type { Doctor } from '../../doctor/doctor.ts';
 import { isSerious, patternOf } from '../../doctor/finding.ts';
 import { type Group, mergeGroups } from '../../doctor/groups.ts';
 import { remedyOf } from '../../doctor/wording.ts';
 import { array, bulk, integer, map, OK, type Reply } from '../../resp/reply.ts';
 import { type Command, NO_KEYS, wrongArity } from '../command.ts';
+import type { KeyContext } from '../context.ts';
 
 /** The findings of one partition. Its leader returns them as JSON, which clients never see. */
 interface Part {
@@ -17,7 +19,9 @@ interface Part {
 }
 
 /** `KDOCTOR`. A node adds arguments to report on connections; see `connection-report.ts`. */
-export const kdoctor: Command = {
+export const createKdoctor = (
+  findDoctor: (context: KeyContext) => Doctor | undefined,
+): Command => ({
   name: 'kdoctor',
   arity: -1,
   flags: ['readonly', 'noscript', 'no_multi'],
@@ -31,7 +35,9 @@ export const kdoctor: Command = {
   complexity: 'O(N), where N is the number of groups of findings',
   arguments: [],
   runs: 'every',
-  execute({ doctor, caller, meter, keyspace }, [, ...report]) {
+  execute(context, [, ...report]) {
+    const { caller, meter, keyspace } = context;
+    const doctor = findDoctor(context);
     assert(doctor !== undefined, 'a command that scripts cannot call runs in a partition');
     if (report.length > 0) {
       if (caller.peerAddress !== '') return wrongArity('kdoctor');
@@ -59,7 +65,7 @@ export const kdoctor: Command = {
       findings: array(groups.slice(0, limits.findingGroupCountMax).map(describeGroup)),
     });
   },
-};
+});
 
 /** Returns the map that describes a group in a reply. */
 export function describeGroup(group: Group): Reply {

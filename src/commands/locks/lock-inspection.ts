@@ -44,13 +44,11 @@ import { kclients } from './kclients.ts';
 import { findListHold, parseDatabases } from './list-token.ts';
 import {
   type DetailsContext,
-  holdDetailsOf,
   type LockOrder,
-  lockDetailsOf,
   lockOrders,
   scanSources,
   sortLeases,
-} from './lock-details.ts';
+} from './lock-orders.ts';
 
 /*
  * Commands for operators: who holds a lock, who waits for it, and what happened to it. They return
@@ -61,7 +59,7 @@ import {
  * `KGET key [OWNER owner [DATABASES db ...] | ACQUIRED | DETAILS]`. With `OWNER`, describes only
  * that holder, or returns nil. `DATABASES` is for the lists of `list-token.ts`. With `ACQUIRED`,
  * returns nil for a value that was stored instead of being acquired as a lock. `DETAILS` adds the
- * fields of `lock-details.ts`.
+ * fields of `LockActivity`.
  */
 export const kget: Command = {
   name: 'kget',
@@ -117,7 +115,7 @@ function describeList(context: KeyContext, args: readonly ByteString[]): Reply {
 }
 
 function hasDetails(context: KeyContext): context is DetailsContext {
-  return context.doctor !== undefined;
+  return context.hooks !== undefined && context.within !== 'script';
 }
 
 const NOT_IN_SCRIPTS = error('ERR DETAILS and SORT are not allowed in scripts');
@@ -141,7 +139,7 @@ function fieldsOf(
     context.meter.step(stepsPerKey);
     const fields = holderFields(context, hold);
     if (details === undefined || at >= limits.detailedHolderCountMax) return fields;
-    return { ...fields, ...holdDetailsOf(details, lease, hold) };
+    return { ...fields, ...details.hooks.activity.holdDetailsOf(details, lease, hold) };
   };
   const holders = listed.map(describe);
   // Each lock library has its own format for owners in a collection, so the owner is nil.
@@ -155,7 +153,7 @@ function fieldsOf(
     holders: array((holders.length === 0 ? [first] : holders).map(map)),
     ...(count > listed.length && { 'holder-count': integer(count) }),
     ...(kind !== 'lock' && { kind: bulk(kind) }),
-    ...(details && lockDetailsOf(details, lease)),
+    ...details?.hooks.activity.lockDetailsOf(details, lease),
   };
 }
 

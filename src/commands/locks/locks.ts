@@ -149,8 +149,8 @@ function renew({ keyspace }: KeyContext, lease: Lease, renewal: Renewal): Token 
   // The owner repeats a request that may have been cancelled on another connection, or the lock is
   // now released when this connection closes.
   const changesGrant = isCancellable(hold) || isSessionId(keyspace.requestId);
-  // In a cluster, only a write keeps a late release of this owner from ending the lease.
-  if (changesGrant || keyspace.hasLateRequests) keyspace.extend(lease, owner, hold.expiresAtMs);
+  // The owner relies on the lease from now on, so it must be as new as this request.
+  if (changesGrant || keyspace.datesWrites) keyspace.extend(lease, owner, hold.expiresAtMs);
   return hold.token;
 }
 

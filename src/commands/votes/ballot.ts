@@ -147,7 +147,7 @@ export class Ballot {
       const { earlier, tally } = outcome;
       // Symfony's acquisition through a second node changes the real key like an extension.
       const isVote = this.#acquiresFreeKey ? isHold(outcome.asked) : hasAcquired(outcome);
-      if (isVote) request.context.keyspace.intents.set(tally.key, 'vote');
+      if (isVote) request.context.keyspace.intents.set(tally.key, 'acquire');
       if (tally.votes === earlier.votes || isImpliedByGrant(outcome)) continue;
       storeTally(request.context.keyspace, tally);
     }
@@ -217,7 +217,7 @@ export class Ballot {
       if (keyspace.effectCount > effectCount) {
         // A late release is dropped if its key was written during its delay. An outvoted release
         // that has only shortened the lease mustn't count as that write, or the lock would stay.
-        if (!isHold(asked)) keyspace.intents.set(tally.key, 'outvoted-release');
+        if (!isHold(asked)) keyspace.intents.set(tally.key, 'partial-release');
       } else if (this.addsVote) {
         // An acquisition must count as that write, even if the lease already had its level.
         keyspace.markWritten(tally);

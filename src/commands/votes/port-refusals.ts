@@ -2,6 +2,7 @@ import type { ByteString } from '../../base/byte-string.ts';
 import { limits } from '../../base/limits.ts';
 import { isAcquired, nodeOfGrant } from '../../keyspace/grant.ts';
 import { type ErrorReply, ownError, type Reply } from '../../resp/reply.ts';
+import type { Caller } from '../context.ts';
 import { isHeldBy } from './levels.ts';
 import { idOf, type VoteMask } from './vote-mask.ts';
 
@@ -60,8 +61,8 @@ const refusals: ReadonlySet<Reply> = new Set([
   OUTDATED,
 ]);
 
-export function isPortRefusal(reply: Reply): reply is ErrorReply {
-  return reply.kind === 'error' && refusals.has(reply);
+export function isPortRefusal(caller: Caller, reply: ErrorReply): boolean {
+  return caller.usesRedlockPort === true && refusals.has(reply);
 }
 
 /**

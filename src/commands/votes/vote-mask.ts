@@ -5,7 +5,6 @@ import { type AppliedKeyEffect, keyOf, leaseAfter } from '../../keyspace/effect.
 import type { KeyMask } from '../../keyspace/effect-recorder.ts';
 import { idWithNode, nodeOfGrant } from '../../keyspace/grant.ts';
 import { type Lease, leaseOf } from '../../keyspace/lease.ts';
-import type { Library } from '../../script/known-scripts.ts';
 import type { KeyContext } from '../context.ts';
 import { isHeldBy, standInFor, withoutStake } from './levels.ts';
 import { findRecord, findTally, type Tally } from './vote-record.ts';
@@ -20,6 +19,13 @@ import { type Arrival, awaitsRelease, hasVote, isHold } from './votes.ts';
  * finds the real key taken, by its own owner. A server at node 2 would have no key, so the key is
  * *disputed*. A second run sees it as missing, and replies OK.
  */
+
+/** What is certain about the library that has sent a script. */
+export type Library =
+  /** It always creates a random owner itself. */
+  | 'unique'
+  /** In addition, it never uses an owner again after it has sent a release. */
+  | 'one-hold';
 
 /** A command or script that may acquire, extend or release locks. */
 export interface LockRequest {

@@ -16,7 +16,7 @@ interface RoundsOptions<Context> {
   readonly onBug: (context: Context, thrown: unknown, firstEffect: number) => void;
 }
 
-type DoctorContext = PolicyContext & { readonly doctor: Doctor };
+type DoctorContext = PolicyContext & { readonly policies: { readonly doctor: Doctor } };
 
 /**
  * Makes the doctors look for stuck locks. Only a holder's own node knows when its connection has
@@ -77,7 +77,8 @@ export class DoctorRounds<Context extends DoctorContext> {
   }
 
   #review(context: Context): readonly string[] {
-    const { doctor, keyspace, partition } = context;
+    const { keyspace, partition } = context;
+    const { doctor } = context.policies;
     const { effectCount } = keyspace;
     const { self, configuration } = partition.raft;
     const nodeIds = [self, ...peersOf(configuration, self)];

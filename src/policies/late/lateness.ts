@@ -31,6 +31,7 @@ export interface FinishedRequest extends DelayedRequest {
   readonly nodeId: number;
   readonly mayWait: boolean;
   readonly work: Work;
+  readonly command: { readonly name: ByteString } | undefined;
 }
 
 /** Not `TRYAGAIN`: a library that repeats the command would make it look new. */
@@ -113,7 +114,7 @@ function acquiresAfterHangUp(
   keyspace: Keyspace,
 ): boolean {
   // A further Redlock vote may change only the record of the votes.
-  const hasResult = changes.length > 0 || keyspace.hasIntent('vote');
+  const hasResult = changes.length > 0 || keyspace.hasIntent('acquire');
   return late.hasHungUp && hasResult && changes.every(takesFreeLock);
 }
 
@@ -190,7 +191,7 @@ function keepNewerExpiry(keyspace: Keyspace, change: KeyChange, meanwhile: Meanw
 function takesFreeLock({ before, after, elements, intent }: KeyChange): boolean {
   if (after === undefined || kindOf(after) !== 'lock') return false;
   // A Redlock library takes each node for a server on which the lock is still free.
-  if (intent === 'vote') return true;
+  if (intent === 'acquire') return true;
   // KLOCK has granted a permit of a semaphore, or has admitted a further reader.
   if (after.type === 'holders') {
     return elements?.after.some((owner) => !before || !findHold(before, owner)) === true;

@@ -116,7 +116,7 @@ export class RecentWrites {
   noteRun(run: Run): void {
     const { firstEffect, index, late } = run;
     const keyspace = this.#keyspace;
-    const mayHide = late !== undefined || keyspace.hasIntent('outvoted-release');
+    const mayHide = late !== undefined || keyspace.hasIntent('partial-release');
     if (mayHide || !this.#lateWrites.isEmpty) this.#updateLateWrites(run);
     this.#lastIndex = index;
     // The committed state records strings.
@@ -244,7 +244,7 @@ function overtakesNoOther(late: Late | undefined, changes: readonly KeyChange[])
   if (late?.hasHungUp === true) return true;
   return changes.every((change) => {
     // A list's first release only shortens the lease, and needs the one that a paused node keeps.
-    if (change.intent === 'outvoted-release') return true;
+    if (change.intent === 'partial-release') return true;
     return late !== undefined && isRemoval(change);
   });
 }

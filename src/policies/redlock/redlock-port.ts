@@ -1,6 +1,8 @@
 import type { ByteString } from '../../base/byte-string.ts';
 import { limits } from '../../base/limits.ts';
+import { redlockPortVersion } from '../../base/versions.ts';
 import type { PartitionCommand } from '../../commands/command.ts';
+import type { Work } from '../../commands/connection/work.ts';
 import { digestOf } from '../../commands/keys/set-options.ts';
 import { hasOwnerLength, isHeldBy, mayBeUnique } from '../../commands/votes/levels.ts';
 import { FLUSHES_LIST, OWNER_NOT_NAMED } from '../../commands/votes/port-refusals.ts';
@@ -26,15 +28,43 @@ import type { PolicyContext } from '../context.ts';
  * A command is judged by its changes, so that the rule covers scripts and every other command.
  */
 
-export interface PortCall {
+interface PortCall {
   readonly command: PartitionCommand;
   readonly args: readonly ByteString[];
   /** The keys that its transaction watches. The client may have compared their owners itself. */
   readonly watched?: readonly Place[] | undefined;
 }
 
+const OLD_LEADER = ownError(
+  'unsupported',
+  'ERR the leader runs Fencepost 0.5.0 or older, which lacks the Redlock port; finish the ' +
+    'upgrade of all nodes',
+);
+
+/** An older leader would run the writes of the Redlock port without counting their votes. */
+export function refuseToForward(
+  { work, command }: { readonly work: Work; readonly command: PartitionCommand | undefined },
+  cluster: { protocolVersionOf(nodeId: number): number },
+  leaderId: number,
+): ErrorReply | undefined {
+  if (!('caller' in work) || work.caller.usesRedlockPort !== true) return undefined;
+  if (cluster.protocolVersionOf(leaderId) >= redlockPortVersion) return undefined;
+  const mayWrite = !command || (command.runs === 'keys' && !command.flags.includes('readonly'));
+  return mayWrite ? OLD_LEADER : undefined;
+}
+
 /** Runs a command. The caller must roll the request back if `isPortRefusal` accepts the reply. */
-export function runOnRedlockPort(context: PolicyContext, call: PortCall): Reply {
+export function runCommand(
+  context: PolicyContext,
+  command: PartitionCommand,
+  args: readonly ByteString[],
+  watched?: readonly Place[],
+): Reply {
+  if (context.caller.usesRedlockPort !== true) return command.execute(context, args);
+  return runOnRedlockPort(context, { command, args, watched });
+}
+
+function runOnRedlockPort(context: PolicyContext, call: PortCall): Reply {
   const { keyspace, meter } = context;
   const { effectCount } = keyspace;
   let flushesList = false;
@@ -50,14 +80,6 @@ export function runOnRedlockPort(context: PolicyContext, call: PortCall): Reply 
   }
   if (flushesList) return FLUSHES_LIST;
   return weakensUnnamedList(context, call, effectCount) ? OWNER_NOT_NAMED : reply;
-}
-
-/**
- * Returns the reply to a transaction of which the port has refused a command. Its other commands
- * rely on that one: without `SET hits 0 EX 60 NX`, `INCR hits` would create an endless counter.
- */
-export function abortedBy({ text, reason = 'unsupported' }: ErrorReply): ErrorReply {
-  return ownError(reason, `EXECABORT Transaction discarded because of: ${text}`);
 }
 
 function weakensUnnamedList(context: PolicyContext, call: PortCall, firstEffect: number): boolean {

@@ -1,5 +1,5 @@
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
-import { allCommands } from '../../../src/commands/table.ts';
+import { allCommands } from '../../../src/policies/hooks.ts';
 import { Connection } from '../../harness/connection.ts';
 import { Prng } from '../../harness/prng.ts';
 import { replyItems } from '../../harness/replies.ts';

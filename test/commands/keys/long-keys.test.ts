@@ -1,8 +1,8 @@
 import { expect, test } from 'vitest';
 import { limits } from '../../../src/base/limits.ts';
 import { refuseLongArguments } from '../../../src/commands/size-limits.ts';
-import { allCommands } from '../../../src/commands/table.ts';
 import { Watches } from '../../../src/keyspace/watches.ts';
+import { allCommands } from '../../../src/policies/hooks.ts';
 
 const longKey = 'k'.repeat(limits.keyBytesMax + 1);
 

@@ -5,8 +5,8 @@ import {
   createCommandTable,
 } from '../../../src/commands/command.ts';
 import type { SessionContext } from '../../../src/commands/context.ts';
-import { allCommands } from '../../../src/commands/table.ts';
 import { categories } from '../../../src/commands/users/categories.ts';
+import { allCommands } from '../../../src/policies/hooks.ts';
 import { bulks, encodeReply, error, NULL, type Reply } from '../../../src/resp/reply.ts';
 import { Connection } from '../../harness/connection.ts';
 import { type PlainReply, parseReply } from '../../harness/replies.ts';

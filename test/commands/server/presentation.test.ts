@@ -1,8 +1,8 @@
 import { describe, expect, test } from 'vitest';
 import { createCommandTable } from '../../../src/commands/command.ts';
 import type { ClusterView } from '../../../src/commands/server/cluster-view.ts';
-import { allCommands } from '../../../src/commands/table.ts';
 import { parseAclLines } from '../../../src/commands/users/users.ts';
+import { allCommands } from '../../../src/policies/hooks.ts';
 import { type PlainReply, parseReply } from '../../harness/replies.ts';
 import { ClusterServer, groupsOf, nodeOf, viewOf } from './cluster-server.ts';
 

@@ -1,6 +1,6 @@
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 import { limits } from '../../../src/base/limits.ts';
-import { allCommands } from '../../../src/commands/table.ts';
+import { allCommands } from '../../../src/policies/hooks.ts';
 import { Connection } from '../../harness/connection.ts';
 import { replyItems } from '../../harness/replies.ts';
 import { lacks } from '../../harness/requirements.ts';

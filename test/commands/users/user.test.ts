@@ -1,7 +1,6 @@
 import fc from 'fast-check';
 import { describe, expect, test } from 'vitest';
 import { createCommandTable } from '../../../src/commands/command.ts';
-import { allCommands } from '../../../src/commands/table.ts';
 import { categories } from '../../../src/commands/users/categories.ts';
 import { permissionsOf } from '../../../src/commands/users/permissions.ts';
 import {
@@ -11,6 +10,7 @@ import {
   type User,
 } from '../../../src/commands/users/user.ts';
 import { describeUsers, parseAclFile } from '../../../src/commands/users/users.ts';
+import { allCommands } from '../../../src/policies/hooks.ts';
 import { bulks, NULL, OK } from '../../../src/resp/reply.ts';
 import { sha256Hex } from '../../harness/request.ts';
 import { seedOf } from '../../seed.ts';

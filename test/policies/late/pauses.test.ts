@@ -43,7 +43,7 @@ test.each([
   leaving.share.hasHungUp = true;
   tick(gapMs);
   expect([staying.admit(), leaving.admit()]).toEqual([true, true]);
-  expect(staying.request.markLate).not.toHaveBeenCalledWith(true);
+  expect(staying.request.delay.state).not.toBe('abandoned');
   expect(leaving.request.delay.state).toBe('abandoned');
 });
 

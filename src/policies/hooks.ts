@@ -1,0 +1,199 @@
+import type { ByteString } from '../base/byte-string.ts';
+import type { Meter } from '../base/meter.ts';
+import { timing } from '../base/timing.ts';
+import type { Command } from '../commands/command.ts';
+import type { CommandHooks, KeyContext, ServerPort } from '../commands/context.ts';
+import { Guard, guarding } from '../commands/guard/guard.ts';
+import { renewKeyRecord } from '../commands/guard/guard-record.ts';
+import { createKdoctor } from '../commands/locks/kdoctor.ts';
+import { LockDetails } from '../commands/locks/lock-details.ts';
+import { commandsWith } from '../commands/table.ts';
+import { countingVotes, runScriptCountingVotes } from '../commands/votes/counting-votes.ts';
+import { renewRecord } from '../commands/votes/vote-record.ts';
+import { Doctor, type DoctorHost } from '../doctor/doctor.ts';
+import { type AppliedEffect, isNote } from '../keyspace/effect.ts';
+import type { Keyspace } from '../keyspace/keyspace.ts';
+import type { Lease } from '../keyspace/lease.ts';
+import type { ErrorReply, Reply } from '../resp/reply.ts';
+import type { PolicyContext } from './context.ts';
+import { DryRun } from './doctor/dry-run.ts';
+import { applyLateRule, type FinishedRequest, noteRun } from './late/lateness.ts';
+import { RecentWrites } from './late/recent-writes.ts';
+import { RedlockDetector } from './redlock/redlock-detector.ts';
+
+/*
+ * The hooks through which the core calls the policies. A request passes them in this order:
+ *
+ *   hook              called by          policy
+ *   refuseToForward   the client's node  redlock: an old leader would count no votes
+ *   runCommand        the leader         redlock: the port checks that a change names its owner
+ *     allCommands                          guard: repeats a careless change without its key
+ *       and runScript                        redlock: runs the command on each view of its keys
+ *   abortsRequest                        redlock: an error of the port undoes the whole request
+ *   judge                                late: drops the request if a newer write has overtaken it
+ *   observe                              redlock, then doctor: report faults, and change nothing
+ *   counted                              late: records the writes
+ *   applied           every replica      late, then doctor: follow the log
+ *
+ * Forwarding itself dates and marks late requests; see `late/delay.ts`.
+ */
+export { isPortRefusal as abortsRequest } from '../commands/votes/port-refusals.ts';
+export { refuseToForward, runCommand } from './redlock/redlock-port.ts';
+
+export const allCommands: readonly Command[] = commandsWith(
+  createKdoctor((context) => findPolicies(context)?.doctor),
+)
+  .map(countingVotes)
+  .map((command) => guarding(command, (context) => findPolicies(context)?.guard));
+
+export type PolicyHost = ServerPort & DoctorHost;
+
+/** The state from which a replica starts: that of a checkpoint or a snapshot. */
+export interface RestoredState {
+  readonly keyspace: Keyspace;
+  /** The index and the time of the last entry that the state contains. */
+  readonly appliedIndex: number;
+  readonly appliedTimeMs: number;
+}
+
+export interface PolicyOptions extends RestoredState {
+  readonly id: number;
+  /** Whether this is the only replica, now and in the future. By default, it isn't. */
+  readonly isOnlyReplica?: boolean | undefined;
+  /** The number of data partitions, which share the memory of the policies. By default, 1. */
+  readonly partitionCount?: number;
+}
+
+/** The policies of one replica. */
+export class Policies implements CommandHooks {
+  readonly doctor: Doctor;
+  readonly guard: Guard;
+  readonly activity: LockDetails;
+  readonly runScript = runScriptCountingVotes;
+  /** Undefined in partition 0, and on a single node, where no request overtakes a delayed one. */
+  readonly #writes: RecentWrites | undefined;
+  #detector = new RedlockDetector();
+  #dryRun: DryRun | undefined;
+  #keyspace: Keyspace;
+
+  constructor(options: PolicyOptions) {
+    const { keyspace, appliedIndex, partitionCount = 1 } = options;
+    const doctor = new Doctor((db, key) => this.#keyspace.committed.find(db, key), partitionCount);
+    doctor.extensions.restart(options.appliedTimeMs);
+    this.doctor = doctor;
+    this.guard = new Guard(doctor, partitionCount);
+    this.activity = new LockDetails(doctor);
+    this.#keyspace = keyspace;
+    // The keys of partition 0 are internal.
+    if (options.id === 0) return;
+    if (!options.isOnlyReplica)
+      this.#writes = new RecentWrites(keyspace, appliedIndex, partitionCount);
+    keyspace.watcher = doctor;
+    keyspace.renew = (current, record) =>
+      renewRecord(current, record, doctor) || renewKeyRecord(current, record);
+    keyspace.onExpiry = (current, lease) => {
+      doctor.leaseExpired(lease);
+      this.guard.leaseExpired(current, lease);
+    };
+  }
+
+  /**
+   * Called when commands can run. All partitions share the detector of partition 0, and its limit.
+   */
+  start(server: PolicyHost, meta: Policies): void {
+    this.#detector = meta.#detector;
+    this.doctor.start(server);
+    this.guard.server = server;
+  }
+
+  watchesCalls(keys: readonly ByteString[], meter: Meter): boolean {
+    return this.guard.guardsAny(keys, meter);
+  }
+
+  /** Returns an error if the request that has just run has to be rolled back. */
+  judge(
+    context: PolicyContext,
+    request: FinishedRequest,
+    firstEffect: number,
+  ): ErrorReply | undefined {
+    if (request.delay.state === 'in-time' || this.#writes === undefined) return undefined;
+    return applyLateRule(this.#writes, context, request, firstEffect);
+  }
+
+  /** Adds notes about a request to the turn. If this throws, the caller must remove them. */
+  observe(
+    context: PolicyContext,
+    request: FinishedRequest,
+    reply: Reply,
+    effectCount: number,
+  ): void {
+    const { work, command } = request;
+    if (!('caller' in work)) return;
+    const isPlain = work.kind === 'command' && command !== undefined && !request.mayWait;
+    const report = isPlain
+      ? this.#detector.check(
+          context,
+          { commandName: command.name, args: work.args, reply, effectCount },
+          this.doctor.copies,
+        )
+      : undefined;
+    this.#dryRun ??= new DryRun(context);
+    this.doctor.examine(this.#keyspace, work, this.#dryRun, report);
+  }
+
+  /** Called once the run of a request is final. */
+  counted(context: PolicyContext, request: FinishedRequest, firstEffect: number): void {
+    if (this.#writes !== undefined) noteRun(this.#writes, context, request, firstEffect);
+  }
+
+  /**
+   * Returns false for a note, which no client may see.
+   *
+   * @param isOwn whether this replica has run the effect's request
+   */
+  applied(
+    effect: AppliedEffect,
+    previous: Lease | undefined,
+    index: number,
+    isOwn: boolean,
+  ): boolean {
+    if (!isOwn) this.#writes?.noteApplied(effect, previous, index);
+    if (!isNote(effect)) return true;
+    this.doctor.commit(effect.message, isOwn, this.#keyspace.committed);
+    return false;
+  }
+
+  /** Called before the first entry of a term is applied, with its time and that of the last one. */
+  termBegan({ fromMs, untilMs }: { readonly fromMs: number; readonly untilMs: number }): void {
+    const { nextExpiryMs, lastToken } = this.#keyspace.committed;
+    // A lease that is overdue has been waiting for requests, which the failover delays further.
+    const dueMs = nextExpiryMs || Number.POSITIVE_INFINITY;
+    this.doctor.recent.noteNewTerm({ fromMs: Math.min(fromMs, dueMs - 1), untilMs });
+    // Log time stands still during a failover, so an older lease may have this entry's time.
+    this.doctor.refusals.restart(untilMs + Number(lastToken > 0));
+  }
+
+  /**
+   * Called on a leader. The clients of that node repeat their requests, perhaps after their leases.
+   */
+  nodeFailed(): void {
+    const untilMs = this.#keyspace.nowMs;
+    this.doctor.recent.noteFailover({ fromMs: untilMs - timing.expiryDelayMsMax, untilMs });
+  }
+
+  snapshotInstalled({ keyspace, appliedIndex, appliedTimeMs }: RestoredState): void {
+    this.doctor.resetSince();
+    this.doctor.extensions.restart(appliedTimeMs);
+    this.doctor.refusals.restart(appliedTimeMs);
+    this.#keyspace = keyspace;
+    this.#writes?.restart(keyspace, appliedIndex);
+  }
+
+  tick(): void {
+    this.#writes?.tick();
+  }
+}
+
+function findPolicies({ hooks }: KeyContext): Policies | undefined {
+  return hooks instanceof Policies ? hooks : undefined;
+}
