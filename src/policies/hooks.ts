@@ -3,23 +3,23 @@ import type { Meter } from '../base/meter.ts';
 import { timing } from '../base/timing.ts';
 import type { Command } from '../commands/command.ts';
 import type { CommandHooks, KeyContext, ServerPort } from '../commands/context.ts';
-import { Guard, guarding } from '../commands/guard/guard.ts';
-import { renewKeyRecord } from '../commands/guard/guard-record.ts';
-import { createKdoctor } from '../commands/locks/kdoctor.ts';
-import { LockDetails } from '../commands/locks/lock-details.ts';
 import { commandsWith } from '../commands/table.ts';
-import { countingVotes, runScriptCountingVotes } from '../commands/votes/counting-votes.ts';
-import { renewRecord } from '../commands/votes/vote-record.ts';
-import { Doctor, type DoctorHost } from '../doctor/doctor.ts';
 import { type AppliedEffect, isNote } from '../keyspace/effect.ts';
 import type { Keyspace } from '../keyspace/keyspace.ts';
 import type { Lease } from '../keyspace/lease.ts';
 import type { ErrorReply, Reply } from '../resp/reply.ts';
 import type { PolicyContext } from './context.ts';
+import { Doctor, type DoctorHost } from './doctor/doctor.ts';
 import { DryRun } from './doctor/dry-run.ts';
+import { createKdoctor } from './doctor/kdoctor.ts';
+import { LockDetails } from './doctor/lock-details.ts';
+import { Guard, guarding } from './guard/guard.ts';
+import { renewKeyRecord } from './guard/guard-record.ts';
 import { applyLateRule, type FinishedRequest, noteRun } from './late/lateness.ts';
 import { RecentWrites } from './late/recent-writes.ts';
+import { countingVotes, runScriptCountingVotes } from './redlock/counting-votes.ts';
 import { RedlockDetector } from './redlock/redlock-detector.ts';
+import { renewRecord } from './redlock/vote-record.ts';
 
 /*
  * The hooks through which the core calls the policies. A request passes them in this order:
@@ -37,7 +37,7 @@ import { RedlockDetector } from './redlock/redlock-detector.ts';
  *
  * Forwarding itself dates and marks late requests; see `late/delay.ts`.
  */
-export { isPortRefusal as abortsRequest } from '../commands/votes/port-refusals.ts';
+export { isPortRefusal as abortsRequest } from './redlock/port-refusals.ts';
 export { refuseToForward, runCommand } from './redlock/redlock-port.ts';
 
 export const allCommands: readonly Command[] = commandsWith(

@@ -2,7 +2,12 @@ import type { Logger } from 'pino';
 import type { ByteString } from '../base/byte-string.ts';
 import { LineLimiter } from '../base/line-limiter.ts';
 import { decodeText, escapeInvisible } from '../base/lossless-text.ts';
-import { type DoctorEvent, type Finding, isSerious, patternOf } from '../doctor/finding.ts';
+import {
+  type DoctorEvent,
+  type Finding,
+  isSerious,
+  patternOf,
+} from '../policies/doctor/finding.ts';
 import { shortened } from './logging.ts';
 
 type Subject = Pick<Finding, 'db' | 'key' | 'client'>;

@@ -7,9 +7,14 @@ import { type ClusterView, redundancyOf } from '../commands/server/cluster-view.
 import { raftLine } from '../commands/server/fencepost.ts';
 import type { RedisMode } from '../commands/server/presentation.ts';
 import type { Config } from '../config/config.ts';
-import { type DoctorEvent, type Finding, isRedlockList, isSerious } from '../doctor/finding.ts';
 import { effectiveBytesMax } from '../node/memory.ts';
 import type { KeyCountStatus, NodeStatus } from '../node/status.ts';
+import {
+  type DoctorEvent,
+  type Finding,
+  isRedlockList,
+  isSerious,
+} from '../policies/doctor/finding.ts';
 import type { ErrorReply, RefusalReason } from '../resp/reply.ts';
 import { fencepostVersion } from './version.ts';
 

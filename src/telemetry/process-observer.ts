@@ -14,7 +14,7 @@ import {
   type SessionPort,
 } from '../commands/context.ts';
 import type { ConnectionObserver } from '../connection/connection.ts';
-import type { DoctorEvent } from '../doctor/finding.ts';
+import type { DoctorEvent } from '../policies/doctor/finding.ts';
 import type { ErrorReply, Reply } from '../resp/reply.ts';
 import { DoctorLog } from './doctor-log.ts';
 import { type Statistics, sampleMs } from './info.ts';

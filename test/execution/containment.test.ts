@@ -1,18 +1,18 @@
 import { afterEach, describe, expect, test, vi } from 'vitest';
 import { FatalAssertionError } from '../../src/base/errors.ts';
 import { limits } from '../../src/base/limits.ts';
-import { Examination } from '../../src/doctor/examination.ts';
-import { Groups } from '../../src/doctor/groups.ts';
-import { HoldTimes } from '../../src/doctor/hold-times.ts';
-import { Lapses } from '../../src/doctor/lapses.ts';
-import { StuckLocks } from '../../src/doctor/stuck-locks.ts';
 import { Keyspace } from '../../src/keyspace/keyspace.ts';
 import { Overlay } from '../../src/keyspace/overlay.ts';
+import { Examination } from '../../src/policies/doctor/examination.ts';
+import { Groups } from '../../src/policies/doctor/groups.ts';
+import { HoldTimes } from '../../src/policies/doctor/hold-times.ts';
+import { Lapses } from '../../src/policies/doctor/lapses.ts';
+import { StuckLocks } from '../../src/policies/doctor/stuck-locks.ts';
 import { allCommands } from '../../src/policies/hooks.ts';
 import { RedlockDetector } from '../../src/policies/redlock/redlock-detector.ts';
-import { RANDOM_A, RELEASE } from '../doctor/clinic.ts';
 import { type Answer, plainReply, shownReply } from '../harness/small-client.ts';
 import { openSingle, tickMs } from '../harness/small-cluster.ts';
+import { RANDOM_A, RELEASE } from '../policies/doctor/clinic.ts';
 import { FailingCluster, type Selector } from './failing-writes.ts';
 
 const INTERNAL = expect.stringMatching(/^INTERNAL .*nothing was written.*report/);

@@ -1,10 +1,10 @@
 import type { Edit, Mutant } from './mutant.ts';
 
-const examination = 'src/doctor/examination.ts';
-const guard = 'src/commands/guard/guard.ts';
-const learner = 'src/commands/guard/guard-learner.ts';
-const record = 'src/commands/guard/guard-record.ts';
-const reporter = 'src/doctor/reporter.ts';
+const examination = 'src/policies/doctor/examination.ts';
+const guard = 'src/policies/guard/guard.ts';
+const learner = 'src/policies/guard/guard-learner.ts';
+const record = 'src/policies/guard/guard-record.ts';
+const reporter = 'src/policies/doctor/reporter.ts';
 
 function mutant(name: string, breaks: string, edit: Edit, nodes = 1): Mutant {
   return { name, breaks, edits: [edit], nodes, catcher: 'careless' };
@@ -68,7 +68,7 @@ const guardMutants: readonly Mutant[] = [
     to: 'if (true)',
   }),
   mutant('one-handover-suffices', 'promise 4: a single DEL switches the guard off', {
-    file: 'src/doctor/habits.ts',
+    file: 'src/policies/doctor/habits.ts',
     from: 'const regularWeight = 12;',
     to: 'const regularWeight = 8;',
   }),
@@ -111,7 +111,7 @@ export const doctorMutants: readonly Mutant[] = [
     seed: 6,
   },
   mutant('guess-is-serious', 'sharing a host counts as proof', {
-    file: 'src/doctor/suspicion.ts',
+    file: 'src/policies/doctor/suspicion.ts',
     from: '{ lapse, isProven: false }',
     to: '{ lapse, isProven: true }',
   }),
@@ -125,7 +125,7 @@ export const doctorMutants: readonly Mutant[] = [
       'failover-reported',
       'a request that a failover has delayed is reported',
       {
-        file: 'src/doctor/recent-requests.ts',
+        file: 'src/policies/doctor/recent-requests.ts',
         from: 'nowMs - untilMs <= limits.retryMsMax',
         to: 'false',
       },

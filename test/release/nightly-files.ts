@@ -15,7 +15,7 @@ export const nightlyFiles = [
   'compat/redis-semaphore/redis-semaphore.test.ts',
   'compat/redlock-universal/redlock-universal.test.ts',
   'compat/redlock4/redlock4.test.ts',
-  'test/commands/votes/node-redlock.test.ts',
+  'test/policies/redlock/node-redlock.test.ts',
   'compat/sesamecare-redlock/sesamecare-redlock.test.ts',
   'compat/stackexchange-redis/careless.test.ts',
   'compat/server-call/server-call.test.ts',
@@ -142,9 +142,9 @@ export const nightlyFiles = [
   'test/commands/users/acl-differential.test.ts',
   'test/server/key-events-differential.test.ts',
   'test/server/tracking-differential.test.ts',
-  // Random runs, in addition to the simulator and `commands/votes/ballot`.
+  // Random runs, in addition to the simulator and `policies/redlock/ballot`.
   'test/comparison/comparison.test.ts',
-  'test/commands/votes/vote-model.test.ts',
+  'test/policies/redlock/vote-model.test.ts',
   'test/sim/run.test.ts',
   'test/fuzz/fuzz.test.ts',
   'test/raft/any-message.test.ts',

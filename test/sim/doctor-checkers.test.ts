@@ -1,12 +1,12 @@
 import { describe, expect, test } from 'vitest';
-import { LOCKED } from '../../src/commands/guard/guard.ts';
-import type { Finding } from '../../src/doctor/finding.ts';
-import { patternIdOf } from '../../src/doctor/habits.ts';
-import { encodeNote } from '../../src/doctor/note.ts';
 import type { AppliedEffect } from '../../src/keyspace/effect.ts';
 import { noteChannel } from '../../src/keyspace/effect.ts';
 import { encodeClientGrant } from '../../src/keyspace/grant.ts';
 import { type Lease, leaseOf, NEVER, tokenOf } from '../../src/keyspace/lease.ts';
+import type { Finding } from '../../src/policies/doctor/finding.ts';
+import { patternIdOf } from '../../src/policies/doctor/habits.ts';
+import { encodeNote } from '../../src/policies/doctor/note.ts';
+import { LOCKED } from '../../src/policies/guard/guard.ts';
 import { type Entry, indexOf, termOf } from '../../src/raft/types.ts';
 import { type Reply, ZERO } from '../../src/resp/reply.ts';
 import { FindingChecker } from './finding-checker.ts';

@@ -1,14 +1,14 @@
 import { splitAddress } from '../../src/base/address.ts';
 import { assertNever } from '../../src/base/errors.ts';
 import { limits } from '../../src/base/limits.ts';
-import { mayBeUnique } from '../../src/commands/votes/levels.ts';
-import { findAcquirer } from '../../src/doctor/client.ts';
-import type { Finding } from '../../src/doctor/finding.ts';
-import type { LapseUpdate } from '../../src/doctor/note.ts';
 import { grantedAtMs } from '../../src/keyspace/grant.ts';
 import type { OwnedHold } from '../../src/keyspace/hold.ts';
 import { holdersOf } from '../../src/keyspace/holders.ts';
 import { type Lease, NEVER } from '../../src/keyspace/lease.ts';
+import { findAcquirer } from '../../src/policies/doctor/client.ts';
+import type { Finding } from '../../src/policies/doctor/finding.ts';
+import type { LapseUpdate } from '../../src/policies/doctor/note.ts';
+import { mayBeUnique } from '../../src/policies/redlock/levels.ts';
 import type { Entry } from '../../src/raft/types.ts';
 import { stringsOf } from './collection-request.ts';
 import type { LeaseBook, Version } from './lease-book.ts';

@@ -1,9 +1,6 @@
 import { splitAddress } from '../../src/base/address.ts';
 import { limits } from '../../src/base/limits.ts';
 import { timing } from '../../src/base/timing.ts';
-import type { Client } from '../../src/doctor/client.ts';
-import { type Finding, isSerious } from '../../src/doctor/finding.ts';
-import { decodeNote, type Note } from '../../src/doctor/note.ts';
 import {
   type AppliedEffect,
   isKeyEffect,
@@ -13,6 +10,9 @@ import {
 } from '../../src/keyspace/effect.ts';
 import { holderOf } from '../../src/keyspace/grant.ts';
 import { type Lease, NEVER } from '../../src/keyspace/lease.ts';
+import type { Client } from '../../src/policies/doctor/client.ts';
+import { type Finding, isSerious } from '../../src/policies/doctor/finding.ts';
+import { decodeNote, type Note } from '../../src/policies/doctor/note.ts';
 import type { Entry } from '../../src/raft/types.ts';
 import type { Reply } from '../../src/resp/reply.ts';
 import type { LeaseBook } from './lease-book.ts';

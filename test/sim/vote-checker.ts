@@ -1,7 +1,7 @@
-import { recordNameOf } from '../../src/commands/votes/vote-record.ts';
 import type { AppliedEffect } from '../../src/keyspace/effect.ts';
 import { nodeOfGrant } from '../../src/keyspace/grant.ts';
 import type { Lease } from '../../src/keyspace/lease.ts';
+import { recordNameOf } from '../../src/policies/redlock/vote-record.ts';
 import { stringsOf } from './collection-request.ts';
 import type { LeaseBook } from './lease-book.ts';
 import type { Span } from './reply-checker.ts';

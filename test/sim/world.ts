@@ -1,8 +1,8 @@
 import { limits } from '../../src/base/limits.ts';
 import { firstIncarnation } from '../../src/cluster/member-record.ts';
-import { OTHER_PORT, OWNER_NOT_NAMED } from '../../src/commands/votes/port-refusals.ts';
 import type { AppliedEffect } from '../../src/keyspace/effect.ts';
 import { partitionOfSlot, slotOf } from '../../src/keyspace/slot.ts';
+import { OTHER_PORT, OWNER_NOT_NAMED } from '../../src/policies/redlock/port-refusals.ts';
 import { type Entry, replicaOf } from '../../src/raft/types.ts';
 import type { RaftPacket } from '../../src/transport/packet.ts';
 import { Prng } from '../harness/prng.ts';

@@ -1,6 +1,6 @@
 import path from 'node:path';
 import { expect } from 'vitest';
-import { isVoteRecord } from '../../src/commands/votes/vote-record.ts';
+import { isVoteRecord } from '../../src/policies/redlock/vote-record.ts';
 import { readBackup } from '../../src/recovery/restore.ts';
 import { symfonyScripts } from '../comparison/scripts.ts';
 import type { NodeGroup } from '../harness/node-group.ts';

@@ -1,7 +1,7 @@
 import { beforeEach, expect, test } from 'vitest';
 import { limits } from '../../src/base/limits.ts';
-import type { Finding } from '../../src/doctor/finding.ts';
-import { messageOf } from '../../src/doctor/wording.ts';
+import type { Finding } from '../../src/policies/doctor/finding.ts';
+import { messageOf } from '../../src/policies/doctor/wording.ts';
 import { DoctorLog } from '../../src/telemetry/doctor-log.ts';
 import { createLogger } from '../../src/telemetry/logging.ts';
 

@@ -22,7 +22,7 @@ const belowScheduler = [
   'resp',
   'raft',
   'keyspace',
-  'doctor',
+
   'commands',
   'policies',
   'partition',
@@ -48,10 +48,9 @@ export const layers: Readonly<Record<string, Layer>> = {
   raft: { mayImport: ['base'], pure: true },
   keyspace: { mayImport: ['base'], pure: true },
   script: { mayImport: ['base', 'resp', 'keyspace'], pure: true },
-  doctor: { mayImport: ['base', 'keyspace'], pure: true },
   workarounds: { mayImport: ['base', 'resp'], pure: true },
   commands: {
-    mayImport: ['base', 'resp', 'keyspace', 'script', 'doctor', 'workarounds'],
+    mayImport: ['base', 'resp', 'keyspace', 'script', 'workarounds'],
     pure: true,
   },
   policies: {
@@ -60,7 +59,7 @@ export const layers: Readonly<Record<string, Layer>> = {
       'resp',
       'raft',
       'keyspace',
-      'doctor',
+
       'commands',
       'workarounds',
       'script/known-scripts.ts',
@@ -68,7 +67,7 @@ export const layers: Readonly<Record<string, Layer>> = {
     pure: true,
   },
   partition: {
-    mayImport: ['base', 'resp', 'raft', 'keyspace', 'doctor', 'commands', 'policies'],
+    mayImport: ['base', 'resp', 'raft', 'keyspace', 'commands', 'policies'],
     pure: true,
   },
   scheduler: { mayImport: ['base', 'resp', 'commands'], pure: true },
@@ -96,7 +95,7 @@ export const layers: Readonly<Record<string, Layer>> = {
       'commands',
       'keyspace/slot.ts',
       'dial',
-      'doctor/owners.ts',
+      'policies/doctor/owners.ts',
       'policies/hooks.ts',
       'store',
       'recovery',

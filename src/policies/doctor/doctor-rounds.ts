@@ -3,10 +3,10 @@ import { limits } from '../../base/limits.ts';
 import { RecentMap } from '../../base/recent-map.ts';
 import type { SessionPort } from '../../commands/context.ts';
 import { type ClosedConnection, type Moment, sightHolders } from '../../commands/locks/kclients.ts';
-import { encodeReport, type Sighting } from '../../doctor/connection-report.ts';
-import type { Doctor } from '../../doctor/doctor.ts';
 import { peersOf } from '../../raft/configuration.ts';
 import type { PolicyContext } from '../context.ts';
+import { encodeReport, type Sighting } from './connection-report.ts';
+import type { Doctor } from './doctor.ts';
 
 interface RoundsOptions<Context> {
   readonly partitions: readonly Context[];

@@ -3,11 +3,11 @@ import { limits } from '../../base/limits.ts';
 import { TimeLimitExceeded, TrialOver } from '../../base/meter.ts';
 import { Attempt } from '../../commands/attempt.ts';
 import { keysOf, purposeOf } from '../../commands/command.ts';
-import type { Call, CommandRunner, Intent } from '../../doctor/call.ts';
-import { hasOwner, ownersOf } from '../../doctor/owners.ts';
 import { type Lease, leaseOf } from '../../keyspace/lease.ts';
 import type { Purpose } from '../../keyspace/lock-watcher.ts';
 import type { PolicyContext } from '../context.ts';
+import type { Call, CommandRunner, Intent } from './call.ts';
+import { hasOwner, ownersOf } from './owners.ts';
 
 /**
  * Finds out what a request means that names the owner of an expired lease. Each library has its own

@@ -3,17 +3,17 @@ import type { ByteString } from '../../base/byte-string.ts';
 import { limits } from '../../base/limits.ts';
 import { RecentMap } from '../../base/recent-map.ts';
 import { clusterOf, findRedlockAddress } from '../../commands/server/cluster-view.ts';
-import { isHeldBy, mayBeUnique } from '../../commands/votes/levels.ts';
-import { findTally } from '../../commands/votes/vote-record.ts';
-import { hasVote } from '../../commands/votes/votes.ts';
-import { type Copies, sameAttemptMs } from '../../doctor/copies.ts';
-import { looksLikeData } from '../../doctor/owners.ts';
-import type { RedlockProblem, RedlockReport } from '../../doctor/wording.ts';
 import { isExtension, isKeyEffect } from '../../keyspace/effect.ts';
 import { holderOf } from '../../keyspace/grant.ts';
 import type { Lease } from '../../keyspace/lease.ts';
 import type { Reply } from '../../resp/reply.ts';
 import type { PolicyContext } from '../context.ts';
+import { type Copies, sameAttemptMs } from '../doctor/copies.ts';
+import { looksLikeData } from '../doctor/owners.ts';
+import type { RedlockProblem, RedlockReport } from '../doctor/wording.ts';
+import { isHeldBy, mayBeUnique } from './levels.ts';
+import { findTally } from './vote-record.ts';
+import { hasVote } from './votes.ts';
 
 interface FinishedCommand {
   readonly commandName: ByteString;

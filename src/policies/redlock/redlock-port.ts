@@ -4,10 +4,6 @@ import { redlockPortVersion } from '../../base/versions.ts';
 import type { PartitionCommand } from '../../commands/command.ts';
 import type { Work } from '../../commands/connection/work.ts';
 import { digestOf } from '../../commands/keys/set-options.ts';
-import { hasOwnerLength, isHeldBy, mayBeUnique } from '../../commands/votes/levels.ts';
-import { FLUSHES_LIST, OWNER_NOT_NAMED } from '../../commands/votes/port-refusals.ts';
-import { idOf } from '../../commands/votes/vote-mask.ts';
-import { hasListLease, isHeldByList } from '../../commands/votes/vote-record.ts';
 import { collectionOf } from '../../keyspace/collections/packed.ts';
 import { isKeyEffect, keyOf } from '../../keyspace/effect.ts';
 import { hasImpliedExpiry, isAcquired } from '../../keyspace/grant.ts';
@@ -16,6 +12,10 @@ import type { Keyspace } from '../../keyspace/keyspace.ts';
 import { type Lease, NEVER, type Place } from '../../keyspace/lease.ts';
 import { type ErrorReply, ownError, type Reply } from '../../resp/reply.ts';
 import type { PolicyContext } from '../context.ts';
+import { hasOwnerLength, isHeldBy, mayBeUnique } from './levels.ts';
+import { FLUSHES_LIST, OWNER_NOT_NAMED } from './port-refusals.ts';
+import { idOf } from './vote-mask.ts';
+import { hasListLease, isHeldByList } from './vote-record.ts';
 
 /*
  * The Redlock port refuses a command that would end or shorten a list's lease without naming its

@@ -1,5 +1,5 @@
 import { describe, expect, test } from 'vitest';
-import { redlockRemedy } from '../../../src/doctor/wording.ts';
+import { redlockRemedy } from '../../../src/policies/doctor/wording.ts';
 import { plainReply } from '../../harness/small-client.ts';
 import { SmallCluster } from '../../harness/small-cluster.ts';
 

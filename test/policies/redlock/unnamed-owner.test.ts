@@ -1,8 +1,8 @@
 import { describe, expect, test } from 'vitest';
 import { limits } from '../../../src/base/limits.ts';
-import { owner, rival } from '../../commands/votes/voting-cluster.ts';
 import { FreezingCluster } from '../../harness/freezing-cluster.ts';
 import { plainReply } from '../../harness/small-client.ts';
+import { owner, rival } from './voting-cluster.ts';
 
 type Line = string | readonly string[];
 

@@ -1,0 +1,116 @@
+import { limits } from '../../base/limits.ts';
+import type { KeyContext } from '../../commands/context.ts';
+import type { Fields, LockActivity } from '../../commands/locks/lock-orders.ts';
+import { collectionOf } from '../../keyspace/collections/packed.ts';
+import { grantedAtMs, lastingIdOf } from '../../keyspace/grant.ts';
+import type { Hold } from '../../keyspace/hold.ts';
+import { heldSinceMs } from '../../keyspace/holders.ts';
+import { kindOf } from '../../keyspace/key-kind.ts';
+import type { Lease } from '../../keyspace/lease.ts';
+import { array, bulk, bulkOrNull, integer, map, NULL, type Reply } from '../../resp/reply.ts';
+import { isStillWanted } from './activity.ts';
+import type { Doctor } from './doctor.ts';
+import { describeGroup } from './kdoctor.ts';
+import { isExclusive } from './owners.ts';
+
+/*
+ * The fields that `DETAILS` adds to KGET and KLOCKS. The facts
+ * come from `policies/doctor/activity.ts`. A field named `…-known-ms` is nil if the facts cover the
+ * whole lease, and otherwise says for how long they have been collected.
+ */
+
+export class LockDetails implements LockActivity {
+  readonly refusals: Doctor['refusals'];
+  readonly #doctor: Doctor;
+
+  constructor(doctor: Doctor) {
+    this.#doctor = doctor;
+    this.refusals = doctor.refusals;
+  }
+
+  /**
+   * Returns who is blocked by the lock, its hold count, and the doctor's findings about its key.
+   */
+  lockDetailsOf(context: KeyContext, lease: Lease): Fields {
+    const doctor = this.#doctor;
+    const { keyspace } = context;
+    const { nowMs } = keyspace;
+    const refusals = doctor.refusals.find(lease);
+    const isRecorded = lease.key.length <= limits.lockBytesMax;
+    const knownSinceMs = isRecorded ? (refusals ?? doctor.refusals).knownSinceMs : nowMs;
+    const blockedMs = this.findBlockedMs(context, lease);
+    const clients = [...(refusals?.clients ?? [])].sort((one, other) => other.count - one.count);
+    const findings = [...doctor.stuck.about(lease, keyspace), ...doctor.groups.about(lease)];
+    const holdCount = holdCountOf(context, lease);
+    return {
+      refusals: integer(refusals?.count ?? 0),
+      'refusals-known-ms': knownReply(knownSinceMs, heldSinceMs(lease), nowMs),
+      'blocked-ms': blockedMs === undefined ? NULL : integer(blockedMs),
+      'refused-clients': array(
+        clients.map(({ name, host, user, count, lastMs }) =>
+          map({
+            'client-name': bulk(name),
+            'client-host': bulk(host),
+            'client-user': bulk(user),
+            count: integer(count),
+            'last-ms': integer(nowMs - lastMs),
+          }),
+        ),
+      ),
+      findings: array(findings.map(describeGroup)),
+      ...(holdCount > 0 && { 'hold-count': integer(holdCount) }),
+    };
+  }
+
+  /** Returns when a holder has last extended its lease. */
+  holdDetailsOf(context: KeyContext, lease: Lease, hold: Hold): Fields {
+    const { extensions } = this.#doctor;
+    const { nowMs } = context.keyspace;
+    const last = extensions.findLast(lease, hold);
+    const knownSinceMs = lease.key.length <= limits.lockBytesMax ? extensions.knownSinceMs : nowMs;
+    return {
+      'extended-ms': last === undefined ? NULL : integer(Math.max(0, nowMs - last.atMs)),
+      'extended-by': bulkOrNull(last?.other && (last.other.name || last.other.host)),
+      'extensions-known-ms': knownReply(knownSinceMs, grantedAtMs(hold), nowMs),
+      'may-have-others': integer(Number(mayHaveOthers(lease))),
+    };
+  }
+
+  /** Returns the time since the first refusal or waiter, while clients are asking for the lock. */
+  findBlockedMs(context: KeyContext, lease: Lease): number | undefined {
+    const [waiter] = context.waitersOf(lease.db, lease.key);
+    const refusals = this.#doctor.refusals.find(lease);
+    const isPolled = refusals !== undefined && isStillWanted(refusals, context.keyspace.nowMs);
+    if (waiter === undefined && !isPolled) return undefined;
+    const times = [refusals?.firstMs, waiter?.ticket.sinceMs].filter((ms) => ms !== undefined);
+    // Clients may have been blocked before the present holders came, as at a busy semaphore.
+    const sinceMs = Math.max(Math.min(...times), heldSinceMs(lease));
+    return Math.max(0, context.keyspace.nowMs - sinceMs);
+  }
+}
+
+/**
+ * Returns how often the owners of a reentrant lock have entered it, or 0 for any other key. Such a
+ * lock is a hash with a count for each owner. Redisson's read-write lock also has a field `mode`.
+ */
+function holdCountOf({ meter }: KeyContext, lease: Lease): number {
+  // A hash that a plain HSET has stored is data, whatever numbers it contains.
+  if (lease.type !== 'hash' || kindOf(lease) !== 'lock' || lastingIdOf(lease) === '') return 0;
+  const fields = collectionOf(lease);
+  if (fields.size > limits.listedHolderCountMax) return 0;
+  meter.step(fields.size);
+  const counts = fields.slice().filter(({ value }) => /^\d{1,9}$/.test(value));
+  return counts.reduce((sum, { value }) => sum + Number(value), 0);
+}
+
+/**
+ * A collection names only the client that created it. In redis-semaphore's sorted set, that client
+ * may have left long ago, and the only member may be another client's permit.
+ */
+function mayHaveOthers(lease: Lease): boolean {
+  return lease.type !== 'holders' && lease.type !== 'list' && !isExclusive(lease);
+}
+
+function knownReply(knownSinceMs: number, grantedMs: number, nowMs: number): Reply {
+  return knownSinceMs <= grantedMs ? NULL : integer(Math.max(0, nowMs - knownSinceMs));
+}
