@@ -62,6 +62,11 @@ export abstract class Chain implements Worker {
     return this.#obstacle;
   }
 
+  /** Whether this node knows that the client's connection has closed. */
+  get isClosed(): boolean {
+    return false;
+  }
+
   /** Appends a new request. The caller then calls `advance` or `wake`. */
   add(request: Request): void {
     assert(request.state === 'new', 'a request joins a chain once');

@@ -9,8 +9,7 @@ import { NONE, ownError, type Reply } from '../resp/reply.ts';
 import type { Turn } from '../scheduler/turn.ts';
 import type { Worker } from '../scheduler/work-queue.ts';
 import { timeOut } from './fate.ts';
-import type { ForwardQueue } from './forward-queue.ts';
-import { OwnChain } from './own-chain.ts';
+import { type ForwardQueue, OwnChain } from './forward-queue.ts';
 import type { Share } from './share.ts';
 
 const TOO_MANY_WAITING = ownError(

@@ -10,7 +10,6 @@ import type { Receipt } from '../partition/receipts.ts';
 import { ownError, type Reply } from '../resp/reply.ts';
 import { type Fate, settleLost, timeOut } from './fate.ts';
 import { isSameRoute, type Route } from './leader-routes.ts';
-import { OwnChain } from './own-chain.ts';
 import { retryPolicyOf } from './retry-policy.ts';
 
 /** What is known about a request since it was last sent. It outlives a cancelled request. */
@@ -168,7 +167,6 @@ export class InFlight {
     const { request } = attempt;
     this.#remove(attempt);
     request.deadlineMs = deadlineMs;
-    if (!request.isAnswered && request.chain instanceof OwnChain) request.chain.takeBack(request);
   }
 
   /** Extends the deadlines up to `lastId`, because the leader is working through those requests. */
@@ -394,7 +392,7 @@ export class InFlight {
 
 /** Whether its connection has closed. No share limits such requests, so their deadline has to. */
 function isOrphan({ chain }: Request): boolean {
-  return chain instanceof OwnChain && chain.share?.isClosed === true;
+  return chain?.isClosed === true;
 }
 
 function largeBytesOf({ bytes }: Request): number {

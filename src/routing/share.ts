@@ -1,7 +1,7 @@
 import { limits } from '../base/limits.ts';
 import type { SessionPort } from '../commands/context.ts';
 import type { Request } from '../execution/request.ts';
-import type { OwnChain } from './own-chain.ts';
+import type { OwnChain } from './forward-queue.ts';
 
 /** A connection, as the router sees it. */
 export interface Client {

@@ -136,7 +136,7 @@ export const lateMutants: readonly Mutant[] = [
   ),
   compared('late-pair-conflicts', 'a late PEXPIRE conflicts with the SETNX before it', 1, {
     file: writes,
-    from: 'this.#lateWrites.indexFor(stamp, late)',
+    from: 'this.#hidden.indexFor(stamp, late)',
     to: 'stamp.index',
   }),
   compared('earlier-leader-keys', 'a new leader forgets which keys the last one has written', 1, {

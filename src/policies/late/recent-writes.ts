@@ -1,6 +1,7 @@
 import type { ByteString } from '../../base/byte-string.ts';
 import { IndexTable } from '../../base/index-table.ts';
 import { limits } from '../../base/limits.ts';
+import { timing } from '../../base/timing.ts';
 import { findChangedElements } from '../../keyspace/collections/changed-elements.ts';
 import { collectionOf } from '../../keyspace/collections/packed.ts';
 import type { AppliedEffect } from '../../keyspace/effect.ts';
@@ -8,10 +9,10 @@ import { changesOf, flushesOf, isRemoval, type KeyChange } from '../../keyspace/
 import { hashKey } from '../../keyspace/key-index.ts';
 import type { Keyspace } from '../../keyspace/keyspace.ts';
 import type { Lease, Place } from '../../keyspace/lease.ts';
-import { type LateClient, LateWrites, type Stamp, type Writer } from './late-writes.ts';
+import type { LateMark } from './delay.ts';
 
 /** A request that has just run on the leader. */
-export interface Run {
+interface Run {
   /** The position of its first effect in the turn. */
   readonly firstEffect: number;
   /** The index of the entry that gets its effects. */
@@ -21,10 +22,9 @@ export interface Run {
   readonly late: Late | undefined;
 }
 
-export interface Late extends LateClient {
-  readonly hasHungUp: boolean;
-  /** The writes up to this index are older than the delay. */
-  readonly sinceIndex: number;
+export interface Late extends LateMark {
+  /** Identifies the connection of its client in the cluster. */
+  readonly connection: string;
 }
 
 /** The writes of other requests during the delay of a late one. */
@@ -39,28 +39,35 @@ export interface Meanwhile {
   droppedCreation(change: KeyChange): boolean;
 }
 
-/** Stands for all elements of a collection. */
-const ALL = undefined;
+/**
+ * A part of a collection whose last write is dated: one element by its name, or one of these.
+ *
+ *   ALL     all elements at once, as with PEXPIRE
+ *   HOLDS   the holds of a reentrant lock, once a late unlock may no longer belong to one of them
+ */
+type Part = ByteString | typeof ALL | typeof HOLDS;
 
-type ElementName = ByteString | typeof ALL;
+const ALL = 0;
+const HOLDS = 1;
 
 /**
  * Knows the log index at which each key, and each element of a collection, was last written, so
  * that `policies/late/lateness.ts` can judge late requests. Every replica keeps these indexes,
  * because the next leader must know the writes of the last one.
  *
- * An existing key has its exact index in the committed state. Removed keys and elements share
- * tables of a fixed size. Whatever is forgotten counts as written.
+ * An existing key has its exact index in the committed state. Removed keys and the parts of
+ * collections are in tables of a fixed size, whose indexes may be too high but never too low. So
+ * a full table can only drop a late request needlessly.
  */
 export class RecentWrites {
   readonly #removals: IndexTable;
-  readonly #elements: IndexTable;
+  readonly #parts: IndexTable;
   /** By key and connection. Only a leader that has dropped a request needs this table. */
   #droppedCreations: IndexTable | undefined;
   readonly #capacity: number;
   /** By database. */
   readonly #flushIndexes = new Map<number, number>();
-  readonly #lateWrites = new LateWrites();
+  readonly #hidden = new HiddenWrites();
   #keyspace: Keyspace;
   /** The writes up to this index are unknown, because a checkpoint or snapshot contains them. */
   #unknownIndex = 0;
@@ -71,7 +78,7 @@ export class RecentWrites {
   constructor(keyspace: Keyspace, appliedIndex: number, partitionCount: number) {
     this.#capacity = limits.recentWriteCount / partitionCount;
     this.#removals = new IndexTable(this.#capacity);
-    this.#elements = new IndexTable(this.#capacity);
+    this.#parts = new IndexTable(this.#capacity);
     this.#keyspace = keyspace;
     this.restart(keyspace, appliedIndex);
   }
@@ -81,29 +88,30 @@ export class RecentWrites {
     keyspace.committed.removals = this.#removals;
     this.#keyspace = keyspace;
     this.#unknownIndex = appliedIndex;
-    this.#lateWrites.clear();
+    this.#hidden.clear();
   }
 
   tick(): void {
-    this.#lateWrites.tick();
+    this.#hidden.tick();
   }
 
   /** @param openIndex the index of the turn's entry */
   during(late: Late, openIndex: number): Meanwhile {
     const isNewer = (index: number): boolean =>
       Math.max(index, this.#unknownIndex) > late.sinceIndex;
-    const wrote = (stamp: Stamp): boolean => isNewer(this.#lateWrites.indexFor(stamp, late));
+    const wrote = (stamp: Stamp): boolean => isNewer(this.#hidden.indexFor(stamp, late));
     const flushed = ({ db }: KeyChange): boolean => wrote(this.#flushStamp(db));
     return {
       wroteAnyKey: () => wrote(this.#anyStamp()),
       wroteKey: (change) => flushed(change) || wrote(this.#keyStamp(change, openIndex)),
       wroteElement: (change, names) => {
         if (flushed(change)) return true;
-        // The key's index is exact, whereas the table of elements forgets.
+        // The key's index is exact, whereas the table of parts forgets.
         if (!wrote(this.#keyStamp(change, openIndex))) return false;
-        return [ALL, ...names].some((name) => wrote(this.#elementStamp(change, name)));
+        const parts: readonly Part[] = [ALL, ...names];
+        return parts.some((name) => wrote(this.#elementStamp(change, name)));
       },
-      grantedOrUnlockedLate: (change) => isNewer(this.#elements.get(this.#leaseHashOf(change))),
+      grantedOrUnlockedLate: (change) => isNewer(this.#parts.get(this.#hashOf(change, HOLDS))),
       droppedCreation: (change) => {
         const index = this.#droppedCreations?.get(this.#hashOf(change, late.connection)) ?? 0;
         // The delay may begin with an earlier request of the connection in the same entry.
@@ -117,23 +125,24 @@ export class RecentWrites {
     const { firstEffect, index, late } = run;
     const keyspace = this.#keyspace;
     const mayHide = late !== undefined || keyspace.hasIntent('partial-release');
-    if (mayHide || !this.#lateWrites.isEmpty) this.#updateLateWrites(run);
+    if (mayHide || !this.#hidden.isEmpty) this.#updateHidden(run);
     this.#lastIndex = index;
     // The committed state records strings.
     if (this.#changesOnlyStrings(firstEffect)) return;
     for (const db of flushesOf(keyspace, firstEffect)) this.#flushIndexes.set(db, index);
     for (const change of changesOf(keyspace, firstEffect)) {
-      this.#noteElements(change, writtenElements(change, run), index);
+      this.#noteParts(change, writtenElements(change, run), index);
       const isLateUnlock = late !== undefined && change.intent === 'unlock';
-      if (isLateUnlock || grantsHash(change.before, change.after)) this.#noteLease(change, index);
+      if (isLateUnlock || grantsHash(change.before, change.after))
+        this.#noteParts(change, [HOLDS], index);
     }
   }
 
   /** Records the changes of a late request that is rolled back. */
-  noteDropped({ connection }: LateClient, changes: readonly KeyChange[], index: number): void {
+  noteDropped({ connection }: Late, changes: readonly KeyChange[], index: number): void {
     for (const change of changes) {
       const changesFields = change.before?.type === 'hash' && change.elements !== undefined;
-      if (changesFields) this.#noteLease(change, index);
+      if (changesFields) this.#noteParts(change, [HOLDS], index);
       if (change.before !== undefined) continue;
       this.#droppedCreations ??= new IndexTable(this.#capacity);
       this.#droppedCreations.raise(this.#hashOf(change, connection), index);
@@ -144,14 +153,14 @@ export class RecentWrites {
   noteApplied(effect: AppliedEffect, before: Lease | undefined, index: number): void {
     const after = 'lease' in effect ? effect.lease : undefined;
     if (after === undefined && effect.kind !== 'delete' && effect.kind !== 'flush') return;
-    this.#lateWrites.clear();
+    this.#hidden.clear();
     this.#lastIndex = index;
     if (effect.kind === 'flush') this.#flushIndexes.set(effect.db, index);
     const collection = hasElements(after) ? after : before;
     // The committed state records strings.
     if (collection === undefined || collection.type === 'string') return;
     const { db, key } = collection;
-    if (grantsHash(before, after)) this.#noteLease(collection, index);
+    if (grantsHash(before, after)) this.#noteParts(collection, [HOLDS], index);
     const edited = this.#edited;
     const changed = findChangedElements(before, after);
     // A semaphore's script runs ZADD and then PEXPIRE. That doesn't concern the other members.
@@ -159,12 +168,13 @@ export class RecentWrites {
     // A repeated KLOCK moves no expiry, and does concern its holder.
     const movesExpiry = effect.kind === 'set-expiry' && before?.expiresAtMs !== after?.expiresAtMs;
     if (changed === undefined && followsEdit && movesExpiry) return;
-    const names = changed === undefined ? [ALL] : [...changed.before, ...changed.after];
-    this.#noteElements({ db, key }, names, index);
+    const names: readonly Part[] =
+      changed === undefined ? [ALL] : [...changed.before, ...changed.after];
+    this.#noteParts({ db, key }, names, index);
     if (changed !== undefined) this.#edited = { db, key, index };
   }
 
-  #updateLateWrites(run: Run): void {
+  #updateHidden(run: Run): void {
     const { firstEffect, index, late } = run;
     const changes = changesOf(this.#keyspace, firstEffect);
     const writerOf = (written: readonly KeyChange[]): Writer | undefined => {
@@ -173,24 +183,20 @@ export class RecentWrites {
       return { connection: late?.connection ?? '', isHarmless };
     };
     for (const db of flushesOf(this.#keyspace, firstEffect)) {
-      this.#lateWrites.note(this.#flushStamp(db), late && writerOf([]));
+      this.#hidden.note(this.#flushStamp(db), late && writerOf([]));
     }
-    this.#lateWrites.note(this.#anyStamp(), late && writerOf(changes));
+    this.#hidden.note(this.#anyStamp(), late && writerOf(changes));
     for (const change of changes) {
       const writer = writerOf([change]);
-      this.#lateWrites.note(this.#keyStamp(change, index), writer);
+      this.#hidden.note(this.#keyStamp(change, index), writer);
       for (const name of writtenElements(change, run)) {
-        this.#lateWrites.note(this.#elementStamp(change, name), writer);
+        this.#hidden.note(this.#elementStamp(change, name), writer);
       }
     }
   }
 
-  #noteLease(place: Place, index: number): void {
-    this.#elements.raise(this.#leaseHashOf(place), index);
-  }
-
-  #noteElements(place: Place, names: readonly ElementName[], index: number): void {
-    for (const name of names) this.#elements.raise(this.#hashOf(place, name), index);
+  #noteParts(place: Place, names: readonly Part[], index: number): void {
+    for (const name of names) this.#parts.raise(this.#hashOf(place, name), index);
   }
 
   #changesOnlyStrings(firstEffect: number): boolean {
@@ -219,20 +225,93 @@ export class RecentWrites {
     return { id: `key ${db} ${key}`, index };
   }
 
-  #elementStamp(place: Place, name: ElementName): Stamp {
+  #elementStamp(place: Place, name: Part): Stamp {
     const { db, key } = place;
     const id = name === ALL ? `all ${db} ${key}` : `element ${db} ${key.length} ${key}${name}`;
-    return { id, index: this.#elements.get(this.#hashOf(place, name)) };
+    return { id, index: this.#parts.get(this.#hashOf(place, name)) };
   }
 
-  /** The table of elements also holds the indexes for `grantedOrUnlockedLate`. */
-  #leaseHashOf(place: Place): number {
-    return ~this.#hashOf(place, ALL);
-  }
-
-  #hashOf({ db, key }: Place, name: ElementName): number {
+  #hashOf({ db, key }: Place, name: Part): number {
     const hash = this.#keyspace.committed.hashOf(key) ^ db;
-    return name === ALL ? hash : hashKey(name, hash);
+    if (typeof name === 'string') return hashKey(name, hash);
+    return name === ALL ? hash : ~hash;
+  }
+}
+
+interface Writer extends Pick<Late, 'connection'> {
+  /** Whether no holder relies on the write; see `overtakesNoOther`. */
+  readonly isHarmless: boolean;
+}
+
+/** Something that can be written, and an index that is no lower than that of its last write. */
+interface Stamp {
+  readonly id: string;
+  readonly index: number;
+}
+
+interface Earlier {
+  /** The `Stamp.index` from before the late writes. */
+  readonly index: number;
+  /** The only connection whose late requests see this index; undefined if all do. */
+  readonly connection: string | undefined;
+}
+
+/**
+ * Hides the writes of a late request from the late requests that follow it on its connection, as
+ * `PEXPIRE` follows `SETNX`. Harmless writes are hidden from all late requests.
+ *
+ * Only the leader knows these writes, and it keeps only the latest ones.
+ */
+class HiddenWrites {
+  /** By `Stamp.id`. When the recent ones fill up, they replace the old ones. */
+  #recent = new Map<string, Earlier>();
+  #old = new Map<string, Earlier>();
+  #ticksLeft = 0;
+
+  get isEmpty(): boolean {
+    return this.#ticksLeft === 0;
+  }
+
+  /** Returns the index of the last write that counts against this client's request. */
+  indexFor(stamp: Stamp, client: Pick<Late, 'connection'>): number {
+    return this.#find(stamp, client)?.index ?? stamp.index;
+  }
+
+  /**
+   * @param stamp from before the write
+   * @param client undefined for an ordinary write, which counts against every late request
+   */
+  note(stamp: Stamp, client: Writer | undefined): void {
+    if (client === undefined) {
+      this.#recent.delete(stamp.id);
+      this.#old.delete(stamp.id);
+      return;
+    }
+    const earlier = this.#find(stamp, client);
+    const connection = client.isHarmless ? earlier?.connection : client.connection;
+    if (this.#recent.size >= limits.lateWriteCountMax) {
+      this.#old = this.#recent;
+      this.#recent = new Map();
+    }
+    this.#recent.set(stamp.id, { index: earlier?.index ?? stamp.index, connection });
+    this.#ticksLeft = limits.lateWriteMs / timing.tickMs;
+  }
+
+  clear(): void {
+    if (this.isEmpty) return;
+    this.#recent.clear();
+    this.#old.clear();
+    this.#ticksLeft = 0;
+  }
+
+  tick(): void {
+    if (this.#ticksLeft > 1) this.#ticksLeft -= 1;
+    else this.clear();
+  }
+
+  #find({ id }: Stamp, { connection }: Pick<Late, 'connection'>): Earlier | undefined {
+    const earlier = this.#recent.get(id) ?? this.#old.get(id);
+    return (earlier?.connection ?? connection) === connection ? earlier : undefined;
   }
 }
 
@@ -250,7 +329,7 @@ function overtakesNoOther(late: Late | undefined, changes: readonly KeyChange[])
 }
 
 /** Returns the elements that a request has written; none if the key is a string. */
-function writtenElements(change: KeyChange, { commands }: Run): readonly ElementName[] {
+function writtenElements(change: KeyChange, { commands }: Run): readonly Part[] {
   const { before, after, elements } = change;
   if (!hasElements(before) && !hasElements(after)) return [];
   if (elements !== undefined) return [...elements.before, ...elements.after];
