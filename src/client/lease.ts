@@ -229,7 +229,7 @@ export class Lease {
         first: wait?.node,
         unanswered: this.#unanswered,
         // A node that was suspended may grant the lock when it resumes.
-        onLateReply: () => {
+        onFurtherReply: () => {
           if (this.#isOver) this.release().catch(() => undefined);
         },
       },

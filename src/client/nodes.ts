@@ -17,7 +17,7 @@ export interface RequestOptions {
   /** The node to try first, instead of the leader. */
   readonly first?: Node | undefined;
   /** Called for each further reply after the promise has settled. */
-  readonly onLateReply?: () => void;
+  readonly onFurtherReply?: () => void;
   /** Never sends the command again if it may have run. */
   readonly isAtMostOnce?: boolean;
   /** Collects the copies of the command that have no reply yet. */
@@ -157,78 +157,11 @@ export class Nodes {
    *   are wrong for a node; at the end of `limitMs`, the last failure or FencepostError NO_REPLY
    */
   request(words: Words, options: RequestOptions): Promise<Answer> {
-    const { key, limitMs, signal, onLateReply, patienceMs = patienceMsMax } = options;
     const args = addPrefix(words, this.#prefix);
     const failures = new Failures(this.#configured, this.#nodes.size);
-    /** The connections that this request is waiting for. */
-    const opening = new Set<Connection>();
     return new Promise((resolve, reject) => {
-      let isSettled = false;
-      let isAnswered = false;
-      let attemptCount = 0;
-      let sentCount = 0;
-      let retryTimer: NodeJS.Timeout | undefined;
-      const settle = (finish: () => void) => {
-        isSettled = true;
-        clearTimeout(retryTimer);
-        clearTimeout(limitTimer);
-        signal?.removeEventListener('abort', abort);
-        finish();
-      };
-      const abort = () => settle(() => reject(signal?.reason));
-      const slowSteps = () => [...opening].flatMap((each) => each.findSlowStep() ?? []);
-      const giveUp = () => isSettled || settle(() => reject(failures.after(limitMs, slowSteps())));
-      const attempt = async () => {
-        const node = this.#choose(key, attemptCount === 0 ? options.first : undefined);
-        attemptCount += 1;
-        const moveOn = () => {
-          clearTimeout(timer);
-          this.#avoid(node);
-          void attempt();
-        };
-        const timer = setTimeout(moveOn, patienceMs);
-        retryTimer = timer;
-        let isOnlyCopy = false;
-        try {
-          const connection = this.#connectionTo(node);
-          if (!connection.isReady) {
-            if (opening.has(connection)) return;
-            const isLatest = () => retryTimer === timer && !isSettled && !failures.isInFlight;
-            await open(connection, opening, () => isLatest() && moveOn());
-            prefer(node, connection);
-            retryTimer.refresh();
-          }
-          // Several attempts may be connecting. A release is still of use after its time is up.
-          if (options.isAtMostOnce ? isSettled || failures.isInFlight : isAnswered) return;
-          if (options.isAtMostOnce) {
-            failures.isInFlight = isOnlyCopy = true;
-            clearTimeout(retryTimer);
-          }
-          sentCount += 1;
-          const sentAtMs = performance.now();
-          const sending = options.unanswered?.send(connection, args) ?? connection.send(args);
-          const reply = removePrefix(await sending, words, this.#prefix);
-          trust(node, connection);
-          isAnswered = true;
-          if (isSettled) return onLateReply?.();
-          settle(() => resolve({ reply, sentAtMs, isRepeated: sentCount > 1 }));
-        } catch (failure) {
-          if (!this.#isClosed && (isTemporary(failure) || isMistake(failure))) this.#avoid(node);
-          if (isSettled || (failures.isInFlight && !isOnlyCopy)) return;
-          const isFinal = this.#isClosed || endsRequest(failure, options);
-          const final = isFinal ? failure : failures.add(failure, node.address);
-          if (final !== undefined) return settle(() => reject(final));
-          clearTimeout(retryTimer);
-          retryTimer = setTimeout(() => void attempt(), attemptCount === 1 ? 0 : randomPauseMs());
-        }
-      };
-      // If the process was suspended, the reply may already be in the socket: read it first. Timers
-      // can be a millisecond early.
-      const timerMs = Math.min(Math.ceil(limitMs) + 1, timerMsMax);
-      const limitTimer = setTimeout(() => setImmediate(giveUp), timerMs);
-      signal?.addEventListener('abort', abort);
-      if (signal?.aborted) abort();
-      else void attempt();
+      const request = new PendingRequest({ words, args, options, failures, resolve, reject });
+      if (request.state === 'open') void this.#attempt(request);
     });
   }
 
@@ -272,6 +205,47 @@ export class Nodes {
     for (const connection of this.#connections) connection.close();
   }
 
+  /** Tries one node. If that takes too long, the next attempt runs in addition. */
+  async #attempt(request: PendingRequest): Promise<void> {
+    const { words, options, failures } = request.parts;
+    const node = this.#choose(options.key, request.attemptCount === 0 ? options.first : undefined);
+    request.attemptCount += 1;
+    const moveOn = (): void => {
+      clearTimeout(timer);
+      this.#avoid(node);
+      void this.#attempt(request);
+    };
+    const timer = setTimeout(moveOn, options.patienceMs ?? patienceMsMax);
+    request.retryTimer = timer;
+    let sentAtMs: number | undefined;
+    try {
+      const connection = this.#connectionTo(node);
+      if (!connection.isReady) {
+        if (request.opening.has(connection)) return;
+        const isLatest = (): boolean => request.retryTimer === timer && request.mayRetry;
+        await open(connection, request.opening, () => isLatest() && moveOn());
+        prefer(node, connection);
+        request.retryTimer.refresh();
+      }
+      // Several attempts may be connecting. A release is still of use after its time is up.
+      if (options.isAtMostOnce ? !request.mayRetry : request.state === 'answered') return;
+      sentAtMs = performance.now();
+      const reply = removePrefix(await request.send(connection), words, this.#prefix);
+      trust(node, connection);
+      request.answer(reply, sentAtMs);
+    } catch (failure) {
+      if (!this.#isClosed && (isTemporary(failure) || isMistake(failure))) this.#avoid(node);
+      // While the only copy is in flight, only its own failure counts.
+      if (request.state !== 'open' || (failures.isInFlight && sentAtMs === undefined)) return;
+      const isFinal = this.#isClosed || endsRequest(failure, options);
+      const final = isFinal ? failure : failures.add(failure, node.address);
+      if (final !== undefined) return request.fail(final);
+      clearTimeout(request.retryTimer);
+      const pauseMs = request.attemptCount === 1 ? 0 : randomPauseMs();
+      request.retryTimer = setTimeout(() => void this.#attempt(request), pauseMs);
+    }
+  }
+
   #choose(key: string, first?: Node): Node {
     this.#refreshSlots();
     const slot = slotOf(encodeText(this.#prefix + key).toString('latin1'));
@@ -282,7 +256,7 @@ export class Nodes {
 
   #connectionTo(node: Node): Connection {
     const { connection } = node;
-    // A stuck connection stays open for late replies; see `onLateReply`.
+    // A stuck connection stays open for further replies; see `onFurtherReply`.
     if (connection?.isOpen && !connection.isStuck) return connection;
     node.connection = this.#connect(node);
     return node.connection;
@@ -370,6 +344,79 @@ export class Nodes {
     };
     this.#nodes.set(address, node);
     return node;
+  }
+}
+
+interface RequestParts {
+  /** The command without and with the prefix of its keys. */
+  readonly words: Words;
+  readonly args: Words;
+  readonly options: RequestOptions;
+  readonly failures: Failures;
+  readonly resolve: (answer: Answer) => void;
+  readonly reject: (failure: unknown) => void;
+}
+
+/** The state that the attempts of one request share. */
+class PendingRequest {
+  readonly parts: RequestParts;
+  /** The connections that the attempts are waiting for. */
+  readonly opening = new Set<Connection>();
+  /** The promise is settled unless this is `open`. A `failed` request may still be answered. */
+  state: 'open' | 'failed' | 'answered' = 'open';
+  attemptCount = 0;
+  /** Starts the next attempt. */
+  retryTimer: NodeJS.Timeout | undefined;
+  #sentCount = 0;
+  readonly #limitTimer: NodeJS.Timeout;
+  readonly #abort = (): void => this.fail(this.parts.options.signal?.reason);
+
+  constructor(parts: RequestParts) {
+    const { limitMs, signal } = parts.options;
+    this.parts = parts;
+    const giveUp = (): void => {
+      const slowSteps = [...this.opening].flatMap((each) => each.findSlowStep() ?? []);
+      if (this.state === 'open') this.fail(parts.failures.after(limitMs, slowSteps));
+    };
+    // If the process was suspended, the reply may already be in the socket: read it first. Timers
+    // can be a millisecond early.
+    const timerMs = Math.min(Math.ceil(limitMs) + 1, timerMsMax);
+    this.#limitTimer = setTimeout(() => setImmediate(giveUp), timerMs);
+    signal?.addEventListener('abort', this.#abort);
+    if (signal?.aborted) this.#abort();
+  }
+
+  get mayRetry(): boolean {
+    return this.state === 'open' && !this.parts.failures.isInFlight;
+  }
+
+  send(connection: Connection): Promise<unknown> {
+    const { args, options, failures } = this.parts;
+    if (options.isAtMostOnce) {
+      failures.isInFlight = true;
+      clearTimeout(this.retryTimer);
+    }
+    this.#sentCount += 1;
+    return options.unanswered?.send(connection, args) ?? connection.send(args);
+  }
+
+  answer(reply: unknown, sentAtMs: number): void {
+    const wasOpen = this.state === 'open';
+    this.#settle('answered');
+    if (wasOpen) this.parts.resolve({ reply, sentAtMs, isRepeated: this.#sentCount > 1 });
+    else this.parts.options.onFurtherReply?.();
+  }
+
+  fail(failure: unknown): void {
+    this.#settle('failed');
+    this.parts.reject(failure);
+  }
+
+  #settle(state: 'failed' | 'answered'): void {
+    this.state = state;
+    clearTimeout(this.retryTimer);
+    clearTimeout(this.#limitTimer);
+    this.parts.options.signal?.removeEventListener('abort', this.#abort);
   }
 }
 

@@ -10,6 +10,8 @@ export type Obstacle =
   | 'turn'
   /** An earlier request of its connection, or a client that doesn't read its replies. */
   | 'client'
+  /** On the leader: the run or the answer of a request that must come first. */
+  | 'order'
   /** Room for a large request or reply. */
   | 'room'
   /** A leader that can run it. Only this time counts towards its deadline. */
@@ -206,11 +208,11 @@ export class ChainSet {
     return this.#lastPosition;
   }
 
-  /** Tries the chains again that wait for a leader or for room, the oldest first. */
+  /** Tries the chains again that nothing else wakes, the oldest first. */
   retry(): void {
     if (this.backlog.size === 0) return;
     const chains = [...this.backlog].filter(
-      ({ obstacle }) => obstacle === 'leader' || obstacle === 'room',
+      ({ obstacle }) => obstacle !== 'turn' && obstacle !== 'client',
     );
     chains.sort((one, other) => (one.next?.position ?? 0) - (other.next?.position ?? 0));
     for (const chain of chains) chain.advance();

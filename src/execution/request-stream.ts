@@ -152,20 +152,21 @@ export class RequestStream {
   admit(chain: ReceivedChain, request: ReceivedRequest): Admission {
     const { execution, gate } = this.#options;
     const { received, work } = request;
-    if (this.#isAbandoned(request)) return this.#leave(request, undefined);
+    if (this.#isWithdrawn(request)) return this.#leave(request, undefined);
     if (this.#context.partition.servingTerm !== received.term) {
       return this.#mayServeLater(request) ? 'leader' : this.#refuse(request);
     }
     if (chain.returns(request)) return this.#leave(request, { kind: 'returned' });
     if (execution.isRunning) return 'turn';
     if ('caller' in work) {
-      if (request.id < this.#awaitedId && !request.mayWait) return this.#leave(request, undefined);
+      const hasTimedOut = request.id < this.#awaitedId && !request.mayWait;
+      if (hasTimedOut) return this.#leave(request, undefined);
       if (!this.#origin.checkRoll()) return 'leader';
-      if (awaitsPrevious(request)) return 'room';
+      if (awaitsPrevious(request)) return 'order';
     }
     // The end of a wait has its own chain, but must follow the request that it names.
     const target = work.kind === 'end-wait' ? this.#waits.get(work.requestId) : undefined;
-    if (target?.state === 'queued' && target.id < request.id) return 'room';
+    if (target?.state === 'queued' && target.id < request.id) return 'order';
     if (request.needsRoom && !this.#origin.hasRoom) return 'room';
     return gate.mayRun(request, received.scriptsIndex) ? 'runs' : 'leader';
   }
@@ -218,7 +219,7 @@ export class RequestStream {
   }
 
   /** Whether the request must not run, because its node may already have sent it again. */
-  #isAbandoned({ id, mayWait }: ReceivedRequest): boolean {
+  #isWithdrawn({ id, mayWait }: ReceivedRequest): boolean {
     return !this.#origin.isCurrent || id < this.#barrierId || (id < this.#oldestId && !mayWait);
   }
 

@@ -170,7 +170,7 @@ export class TurnLoop {
 
   #wake(): void {
     this.#clock.update();
-    this.#horizon.wake(this.#clock.monotonicMs);
+    this.#horizon.sockets.wake(this.#clock.monotonicMs);
   }
 
   #setTime(): void {
@@ -196,7 +196,7 @@ export class TurnLoop {
     this.#polledCommandCount = this.#commandCount;
     if (foundMore && isBusy && this.#pollCount < pollCountMax) {
       this.#pollCount += 1;
-      this.#horizon.pollAgain();
+      this.#horizon.sockets.hasAccepted = false;
       this.#options.defer(this.#poll);
       return;
     }

@@ -36,7 +36,7 @@ interface Sample {
 /**
  * The monotonic time up to which leases may expire: every request that arrived before it has run.
  * Any request may be an extension, because those of libraries are scripts. So a delay inside
- * Fencepost makes locks late instead of lost, by at most `timing.expiryDelayMsMax`.
+ * Fencepost prolongs leases instead of ending them, by at most `timing.expiryDelayMsMax`.
  *
  * A request passes two stages. It waits in a socket or a `Backlog`, of this node or another one,
  * and then in the router's queues, which know only when it entered them. So the horizon is the
@@ -51,81 +51,54 @@ export class Horizon {
   readonly #samples: Sample[] = [];
   /** Like the monotonic clock, but without pauses, in which no backlog could shrink. */
   #runningMs = 0;
-  /** The sockets have no unread data from before this time; the same after the next poll phase. */
-  #readMs: number;
-  #nextReadMs: number;
-  /** Like `#readMs`, but without the connections that haven't been accepted yet. */
-  #polledMs: number;
-  /** When the last turn ended; undefined once the time since then is accounted for. */
-  #idleSinceMs: number | undefined;
+  readonly sockets: Sockets;
+  /** When the last turn ended. */
   #measuredMs: number;
-  #hasAccepted = false;
-  #waitingMs = Number.POSITIVE_INFINITY;
+  /**
+   * When the oldest request had arrived by then: on this node, and in any node's backlog or queue.
+   */
   #ownMs: number;
+  #waitingMs = Number.POSITIVE_INFINITY;
   /** The horizon that `timing.expiryDelayMsMax` allows. */
   #earliestMs = 0;
 
   constructor(nowMs: number, tickMs: number) {
     this.#tickMs = tickMs;
-    this.#readMs = nowMs;
-    this.#nextReadMs = nowMs;
-    this.#polledMs = nowMs;
-    this.#idleSinceMs = nowMs;
+    this.sockets = new Sockets(nowMs, tickMs);
     this.#measuredMs = nowMs;
     this.#ownMs = nowMs;
   }
 
   get ms(): number {
-    return Math.max(Math.min(this.#readMs, this.#waitingMs), this.#earliestMs);
+    return Math.max(Math.min(this.sockets.readMs, this.#waitingMs), this.#earliestMs);
   }
 
   /** The earliest time at which data that is being read may have arrived. */
   get arrivalMs(): number {
-    return this.#readMs;
+    return this.sockets.readMs;
   }
 
   /** Like `arrivalMs`, for a connection that was accepted at this time. */
   arrivalMsOn(acceptedMs: number): number {
-    return this.#polledMs > acceptedMs ? this.#polledMs : this.#readMs;
+    const { polledMs, readMs } = this.sockets;
+    return polledMs > acceptedMs ? polledMs : readMs;
   }
 
   /** How long the oldest request on this node has been waiting; 0 for less than a tick. */
   get ownDelayMs(): number {
     const oldestMs = Math.max(this.#ownMs, this.#earliestMs);
-    return this.#measuredMs - oldestMs > this.#tickMs ? this.#nextReadMs - oldestMs : 0;
+    return this.#measuredMs - oldestMs > this.#tickMs ? this.sockets.nextReadMs - oldestMs : 0;
   }
 
   add(backlog: Backlog): void {
     this.#backlogs.add(backlog);
   }
 
-  /** Node accepts one connection per poll phase, so others may still be waiting with requests. */
-  noteAccepted(): void {
-    this.#hasAccepted = true;
-  }
-
-  /** Called before each further poll phase of a turn. */
-  pollAgain(): void {
-    this.#hasAccepted = false;
-  }
-
   /** Records the `ownDelayMs` of another node, whose requests may be for this one. */
   noteDelay(nodeId: number, delayMs: number): void {
     if (delayMs === 0) this.#reports.delete(nodeId);
     else
-      this.#reports.set(nodeId, { oldestMs: this.#readMs - delayMs, runningMs: this.#runningMs });
-  }
-
-  /**
-   * Called when the loop has work again. Data wakes an idle process, so none arrived while it
-   * slept. But it sleeps only until the next tick: after that, it must have been paused.
-   */
-  wake(nowMs: number): void {
-    const sleptMs = Math.min(nowMs - (this.#idleSinceMs ?? nowMs), this.#tickMs);
-    this.#idleSinceMs = undefined;
-    this.#readMs += sleptMs;
-    this.#nextReadMs += sleptMs;
-    this.#polledMs += sleptMs;
+      this.#reports.set(nodeId, { oldestMs: this.arrivalMs - delayMs, runningMs: this.#runningMs });
   }
 
   /**
@@ -134,22 +107,22 @@ export class Horizon {
    * @returns whether the sockets should be read again at once, because they hold it back
    */
   advance({ nowMs, micros, oldestQueuedMicros = Number.POSITIVE_INFINITY }: TurnEnd): boolean {
-    this.#polledMs = this.#nextReadMs;
-    if (!this.#hasAccepted) this.#readMs = this.#nextReadMs;
-    const mustPoll = this.#hasAccepted || nowMs - this.#readMs > this.#tickMs;
-    // With further connections waiting, the process doesn't sleep, however late its next turn is.
-    this.#idleSinceMs = this.#hasAccepted ? undefined : nowMs;
-    this.#hasAccepted = false;
+    const mustPoll = this.sockets.endTurn(nowMs);
+    const { readMs } = this.sockets;
     this.#runningMs += Math.min(nowMs - this.#measuredMs, timing.pauseMs);
-    this.#nextReadMs = nowMs;
     this.#measuredMs = nowMs;
-    const backlogMs = this.#measureBacklogs({ nowMs, readMs: this.#readMs });
-    this.#waitingMs = Math.min(backlogMs, this.#measureReports());
-    this.#ownMs = Math.min(this.#readMs, backlogMs);
+    // The first stage: sockets and backlogs.
+    const backlogMs = this.#measureBacklogs({ nowMs, readMs });
+    const waitingMs = Math.min(backlogMs, this.#measureReports());
+    const ownMs = Math.min(readMs, backlogMs);
+    // The second stage: the router's queues.
     const entered = this.#findSampleBefore(oldestQueuedMicros);
-    this.#addSample(nowMs, micros);
-    this.#waitingMs = Math.min(this.#waitingMs, entered?.allMs ?? this.#waitingMs);
-    this.#ownMs = Math.min(this.#ownMs, entered?.ownMs ?? this.#ownMs);
+    this.#waitingMs = Math.min(waitingMs, entered?.allMs ?? waitingMs);
+    this.#ownMs = Math.min(ownMs, entered?.ownMs ?? ownMs);
+    if (nowMs - (this.#samples.at(-1)?.nowMs ?? Number.NEGATIVE_INFINITY) >= sampleMs) {
+      const allMs = Math.min(readMs, waitingMs);
+      this.#addSample({ nowMs, micros, runningMs: this.#runningMs, ownMs, allMs });
+    }
     return mustPoll;
   }
 
@@ -177,17 +150,59 @@ export class Horizon {
     return this.#samples.findLast((sample) => sample.micros < micros) ?? this.#samples[0];
   }
 
-  #addSample(nowMs: number, micros: number): void {
+  #addSample(sample: Sample): void {
     const samples = this.#samples;
-    const runningMs = this.#runningMs;
-    if (nowMs - (samples.at(-1)?.nowMs ?? Number.NEGATIVE_INFINITY) < sampleMs) return;
-    const allMs = Math.min(this.#readMs, this.#waitingMs);
-    samples.push({ nowMs, micros, runningMs, ownMs: this.#ownMs, allMs });
-    const expiredMs = runningMs - timing.expiryDelayMsMax;
+    samples.push(sample);
+    const expiredMs = sample.runningMs - timing.expiryDelayMsMax;
     for (let first = samples[0]; first && first.runningMs <= expiredMs; first = samples[0]) {
       this.#earliestMs = first.nowMs;
       samples.shift();
     }
+  }
+}
+
+/** Knows up to which time the process has read its sockets. `readMs ≤ polledMs ≤ nextReadMs`. */
+class Sockets {
+  /** No socket has unread data from before this time. */
+  readMs: number;
+  /** The same, but without the connections that haven't been accepted yet. */
+  polledMs: number;
+  /** The value of `polledMs` after the next poll phase. */
+  nextReadMs: number;
+  /** Node accepts one connection per poll phase, so others may then still be waiting. */
+  hasAccepted = false;
+  /** Whether the process may have slept since the last turn, which ended at `nextReadMs`. */
+  #isIdle = true;
+  readonly #tickMs: number;
+
+  constructor(nowMs: number, tickMs: number) {
+    this.readMs = nowMs;
+    this.polledMs = nowMs;
+    this.nextReadMs = nowMs;
+    this.#tickMs = tickMs;
+  }
+
+  /**
+   * Called when the loop has work again. Data wakes an idle process, so none arrived while it
+   * slept. But it sleeps only until the next tick: after that, it must have been paused.
+   */
+  wake(nowMs: number): void {
+    const sleptMs = this.#isIdle ? Math.min(nowMs - this.nextReadMs, this.#tickMs) : 0;
+    this.#isIdle = false;
+    this.readMs += sleptMs;
+    this.polledMs += sleptMs;
+    this.nextReadMs += sleptMs;
+  }
+
+  /** See `Horizon.advance`. */
+  endTurn(nowMs: number): boolean {
+    // With further connections waiting, the process doesn't sleep, and hasn't read their data.
+    this.#isIdle = !this.hasAccepted;
+    this.hasAccepted = false;
+    this.polledMs = this.nextReadMs;
+    this.nextReadMs = nowMs;
+    if (this.#isIdle) this.readMs = this.polledMs;
+    return !this.#isIdle || nowMs - this.readMs > this.#tickMs;
   }
 }
 

@@ -128,7 +128,7 @@ export class HttpPort {
     for (const server of this.#servers) {
       server.on('connection', (socket) => {
         acceptedMs.set(socket, turn.nowMs);
-        if (isSettling()) turn.horizon.noteAccepted();
+        if (isSettling()) turn.horizon.sockets.hasAccepted = true;
       });
       server.schedule = (work, socket) => {
         const sinceMs = acceptedMs.get(socket) ?? Number.POSITIVE_INFINITY;

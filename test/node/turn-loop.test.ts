@@ -173,7 +173,7 @@ describe('leases expire', () => {
     const bench = new Bench();
     bench.delayAfter(5_000);
     for (let count = 0; count < 5; count += 1) {
-      bench.horizon.noteAccepted();
+      bench.horizon.sockets.hasAccepted = true;
       expect(bench.delayAfter(0)).toBe(5_000 - tickMs);
     }
     bench.runUntilIdle();
@@ -182,10 +182,10 @@ describe('leases expire', () => {
 
   test('no sooner if the process gets little time to accept those connections', () => {
     const bench = new Bench();
-    bench.horizon.noteAccepted();
+    bench.horizon.sockets.hasAccepted = true;
     const firstMs = bench.delayAfter(5_000);
     for (let count = 1; count <= 5; count += 1) {
-      bench.horizon.noteAccepted();
+      bench.horizon.sockets.hasAccepted = true;
       expect(bench.delayAfter(tickMs)).toBe(firstMs + count * tickMs);
     }
   });

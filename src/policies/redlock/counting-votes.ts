@@ -37,14 +37,7 @@ import { findRecord } from './vote-record.ts';
  * again. They then see that key as it is, and neither check nor cast its votes.
  */
 
-/** The arguments of a request that say which locks it means. */
-interface LockArguments {
-  /** The keys that it declares. */
-  readonly keys: readonly ByteString[];
-  /** The arguments that may contain the owner. */
-  readonly values: readonly ByteString[];
-  readonly library?: Library | undefined;
-}
+type LockArguments = Pick<LockRequest, 'keys' | 'values' | 'library'>;
 
 const REAL: View = { kind: 'real' };
 const OWN: View = { kind: 'own' };
@@ -71,7 +64,7 @@ export function countingVotes(command: Command): Command {
     ...command,
     execute(context: KeyContext, args: readonly ByteString[]) {
       if (!context.nodeId || !args.some(isCondition)) return execute(context, args);
-      const lock = { keys: keysOf(command, args) ?? [], values: args.slice(2) };
+      const lock = { keys: keysOf(command, args) ?? [], values: args.slice(2), library: undefined };
       return runCountingVotes(context, lock, () => execute(context, args));
     },
   };
@@ -101,14 +94,7 @@ function runCountingVotes(
   const counts = (key: ByteString): boolean =>
     isOnPort || startsVotes(request, key) || hasVotes(request, key);
   if (!keys.some(counts)) return run();
-  const attempt = new Attempt(context);
-  const poll = new Poll(request, attempt, run);
-  context.keyspace.forceWatcher = poll;
-  try {
-    return attempt.postponing(() => poll.decide());
-  } finally {
-    context.keyspace.forceWatcher = undefined;
-  }
+  return new Poll(request, run).run();
 }
 
 /** The last candidates are preferred, so numbers come first: most of them are a script's times. */
@@ -144,10 +130,10 @@ class Poll {
   #forced: Set<ByteString> | undefined;
   #ignored: ReadonlySet<ByteString> | undefined;
 
-  constructor(request: LockRequest, attempt: Attempt, run: () => Reply) {
+  constructor(request: LockRequest, run: () => Reply) {
     this.#request = request;
-    this.#attempt = attempt;
-    this.#firstEffect = attempt.begin();
+    this.#attempt = new Attempt(request.context);
+    this.#firstEffect = this.#attempt.begin();
     this.#run = run;
   }
 
@@ -156,47 +142,61 @@ class Poll {
     this.#forced.add(idOf(lease));
   }
 
-  decide(): Reply {
+  run(): Reply {
+    const { keyspace } = this.#request.context;
+    keyspace.forceWatcher = this;
+    try {
+      return this.#attempt.postponing(() => this.#decide());
+    } finally {
+      keyspace.forceWatcher = undefined;
+    }
+  }
+
+  #decide(): Reply {
     const reply = this.#applyVotes();
     if (this.#forced?.size === this.#ignored?.size) return reply;
     this.#ignored = new Set(this.#forced);
     this.#attempt.discard();
     this.#acquiresFreeKey = false;
     this.#first = undefined;
-    return this.decide();
+    return this.#decide();
   }
 
+  /** Each step may repeat the run on another view, and passes on the run that counts so far. */
   #applyVotes(): Reply {
-    let ballot = this.#runOn(REAL);
-    if (this.#request.context.caller.usesRedlockPort === true) {
-      const checked = this.#checkOnPort(ballot);
-      if (!(checked instanceof Ballot)) return this.#withoutEffect(checked);
-      ballot = checked;
-    }
-    if (ballot.isPlain) return this.#reply;
-    let outdated = ballot.findOutdated();
-    if (outdated === undefined && ballot.isDisputed) {
-      // Redsync's SET NX through a second node was refused, but its own server would accept it.
-      const { isIdle } = ballot;
-      const realReply = this.#reply;
-      ballot = this.#runAgainOn(OWN);
-      if (ballot.lacksVote) return this.#withoutEffect(this.#reply);
-      if (isIdle && this.#isDuplicate(ballot, realReply)) return this.#withoutEffect(realReply);
-      outdated = ballot.findOutdated();
-      this.#acquiresFreeKey = ballot.addsVote;
-      // A script that changes the real key too, as Symfony's does, ran again only to show whether
-      // it is an acquisition. Its real run counts.
-      if (!isIdle || !ballot.isValid(this.#firstEffect)) ballot = this.#runAgainOn(REAL);
-    }
+    const first = this.#runOn(REAL);
+    const real = this.#request.context.caller.usesRedlockPort ? this.#checkOnPort(first) : first;
+    if (!(real instanceof Ballot)) return this.#withoutEffect(real);
+    if (real.isPlain) return this.#reply;
+    const outdated = real.findOutdated();
     if (outdated !== undefined) return this.#refuse(outdated);
+    return real.isDisputed ? this.#askOwnServer(real) : this.#count(real);
+  }
+
+  /** Redsync's SET NX through a second node was refused, but its own server would accept it. */
+  #askOwnServer({ isIdle }: Ballot): Reply {
+    const realReply = this.#reply;
+    const own = this.#runAgainOn(OWN);
+    if (own.lacksVote) return this.#withoutEffect(this.#reply);
+    if (isIdle && this.#isDuplicate(own, realReply)) return this.#withoutEffect(realReply);
+    const outdated = own.findOutdated();
+    this.#acquiresFreeKey = own.addsVote;
+    // A script that changes the real key too, as Symfony's does, ran again only to show whether it
+    // is an acquisition. Its real run counts.
+    const chosen = isIdle ? this.#validOrReal(own) : this.#runAgainOn(REAL);
+    return outdated === undefined ? this.#count(chosen) : this.#refuse(outdated);
+  }
+
+  /** A release through one node of three gets its usual reply, but deletes only a copy. */
+  #count(ballot: Ballot): Reply {
     const copied = ballot.findOverruled();
-    if (copied !== undefined) {
-      // A release through one node of three gets its usual reply, but deletes only a copy.
-      ballot = this.#runAgainOn({ kind: ballot.view.kind, copied });
-      if (!ballot.isValid(this.#firstEffect)) ballot = this.#runAgainOn(REAL);
-    }
-    ballot.count();
+    if (copied === undefined) ballot.count();
+    else this.#validOrReal(this.#runAgainOn({ kind: ballot.view.kind, copied })).count();
     return this.#reply;
+  }
+
+  #validOrReal(ballot: Ballot): Ballot {
+    return ballot.isValid(this.#firstEffect) ? ballot : this.#runAgainOn(REAL);
   }
 
   /** Returns a run on the real keys, or one of the errors of `port-refusals.ts`. */
