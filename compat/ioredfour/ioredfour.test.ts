@@ -4,7 +4,6 @@ import { describe, expect, onTestFinished, test } from 'vitest';
 import { describeConfirmingClient, describeFailover } from '../cluster-suite.ts';
 import { installedVersion } from '../installed-version.ts';
 import type { Endpoint, HeldLock, LockClient, LockSession } from '../lock-client.ts';
-import { describeNightly } from '../nightly.ts';
 import { startTarget } from '../target.ts';
 
 /* With `minReplications`, ioredfour sends WAIT after each acquisition, and gives up without it. */
@@ -27,7 +26,7 @@ describe(`${ioredfour.name} ${ioredfour.version}`, () => {
   });
 });
 
-describeNightly(() => {
+describe('nightly', { tags: 'nightly' }, () => {
   describeConfirmingClient(ioredfour);
   describeFailover(ioredfour);
 });

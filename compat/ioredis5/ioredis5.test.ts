@@ -1,10 +1,10 @@
 import { Redis } from 'ioredis5';
+import { describe } from 'vitest';
 import { describeForwardedClient } from '../cluster-suite.ts';
 import { describeConnection } from '../connection-contract.ts';
 import { describeLockClient } from '../contract-suite.ts';
 import { installedVersion } from '../installed-version.ts';
 import { type IoredisVersion, ioredisConnection, ioredisLocks } from '../ioredis.ts';
-import { describeNightly } from '../nightly.ts';
 
 const ioredis5: IoredisVersion = {
   version: installedVersion('ioredis5'),
@@ -13,7 +13,7 @@ const ioredis5: IoredisVersion = {
 };
 
 describeLockClient(ioredisLocks(ioredis5), import.meta.url);
-describeNightly(() => {
+describe('nightly', { tags: 'nightly' }, () => {
   describeForwardedClient(ioredisLocks(ioredis5));
 });
 describeConnection(ioredisConnection(ioredis5));

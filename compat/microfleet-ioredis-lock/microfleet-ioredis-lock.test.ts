@@ -5,6 +5,7 @@ import {
   LockReleaseError,
 } from '@microfleet/ioredis-lock';
 import { Redis } from 'ioredis';
+import { describe } from 'vitest';
 import { describeForwardedClient } from '../cluster-suite.ts';
 import { describeLockClient } from '../contract-suite.ts';
 import { installedVersion } from '../installed-version.ts';
@@ -16,7 +17,6 @@ import {
   refusedBy,
   triesWithin,
 } from '../lock-client.ts';
-import { describeNightly } from '../nightly.ts';
 
 const microfleetIoredisLock: LockClient = {
   name: '@microfleet/ioredis-lock',
@@ -58,6 +58,6 @@ function isRefusal(error: unknown): boolean {
 }
 
 describeLockClient(microfleetIoredisLock, import.meta.url);
-describeNightly(() => {
+describe('nightly', { tags: 'nightly' }, () => {
   describeForwardedClient(microfleetIoredisLock);
 });

@@ -1,10 +1,10 @@
 import createWarlock from 'node-redis-warlock';
 import { createClient } from 'redis3';
+import { describe } from 'vitest';
 import { describeForwardedClient } from '../cluster-suite.ts';
 import { describeLockClient } from '../contract-suite.ts';
 import { installedVersion } from '../installed-version.ts';
 import { type LockClient, pollMs, triesWithin } from '../lock-client.ts';
-import { describeNightly } from '../nightly.ts';
 
 type Warlock = ReturnType<typeof createWarlock>;
 type Unlock = Parameters<Parameters<Warlock['optimistic']>[4]>[1];
@@ -70,6 +70,6 @@ function release(unlock: Unlock): Promise<boolean> {
 }
 
 describeLockClient(nodeRedisWarlock, import.meta.url);
-describeNightly(() => {
+describe('nightly', { tags: 'nightly' }, () => {
   describeForwardedClient(nodeRedisWarlock);
 });

@@ -1,9 +1,9 @@
 import { createClient, WatchError } from 'redis6';
+import { describe } from 'vitest';
 import { describeForwardedClient } from '../cluster-suite.ts';
 import { describeConnection } from '../connection-contract.ts';
 import { describeLockClient } from '../contract-suite.ts';
 import { installedVersion } from '../installed-version.ts';
-import { describeNightly } from '../nightly.ts';
 import { type NodeRedisVersion, nodeRedisConnection, nodeRedisLocks } from '../node-redis.ts';
 
 const nodeRedis6: NodeRedisVersion = {
@@ -14,7 +14,7 @@ const nodeRedis6: NodeRedisVersion = {
 };
 
 describeLockClient(nodeRedisLocks(nodeRedis6), import.meta.url);
-describeNightly(() => {
+describe('nightly', { tags: 'nightly' }, () => {
   describeForwardedClient(nodeRedisLocks(nodeRedis6));
 });
 describeConnection(nodeRedisConnection(nodeRedis6));

@@ -1,5 +1,6 @@
 import { Redlock } from '@redis-kit/lock';
 import { createClient } from 'redis5';
+import { describe } from 'vitest';
 import { describeForwardedClient } from '../cluster-suite.ts';
 import { describeLockClient } from '../contract-suite.ts';
 import { installedVersion } from '../installed-version.ts';
@@ -11,7 +12,6 @@ import {
   triesWithin,
 } from '../lock-client.ts';
 import { findToken } from '../lock-observer.ts';
-import { describeNightly } from '../nightly.ts';
 import { databasesOption } from '../redlock.ts';
 import { describeDatabaseList, describeRedlockList } from '../redlock-list-suite.ts';
 
@@ -73,7 +73,7 @@ async function acquire(
   };
 }
 
-describeNightly(() => {
+describe('nightly', { tags: 'nightly' }, () => {
   describeLockClient(redisKitLock, import.meta.url);
   describeForwardedClient(redisKitLock);
   const listOptions = { takesSeveralKeys: true, lacksTimeout: true };

@@ -1,7 +1,7 @@
 import { randomUUID } from 'node:crypto';
 import { Redis } from 'ioredis';
 import { type LockOptions, Mutex, RedlockMultiSemaphore, RedlockMutex } from 'redis-semaphore';
-import { expect, onTestFinished } from 'vitest';
+import { describe, expect, onTestFinished } from 'vitest';
 import {
   describeFailover,
   describeForwardedClient,
@@ -12,7 +12,6 @@ import { acquireContended } from '../contract.ts';
 import { describeLockClient } from '../contract-suite.ts';
 import { installedVersion } from '../installed-version.ts';
 import { type HeldLock, type LockClient, pollMs } from '../lock-client.ts';
-import { describeNightly } from '../nightly.ts';
 import { connectToAll, quitAll, readToken } from '../redlock.ts';
 import {
   describeDatabaseList,
@@ -172,13 +171,13 @@ describeLockClient(redisSemaphore, import.meta.url);
 describeLockClient(redisSemaphoreRefreshing, import.meta.url, {
   listing: 'refreshing-commands.txt',
 });
-describeNightly(() => {
+describe('nightly', { tags: 'nightly' }, () => {
   describeForwardedClient(redisSemaphore, leaderFaults);
 });
 if (runsAllFaults) describeFailover(redisSemaphoreRefreshing);
 
 const redlockMutex = { ...redisSemaphore, name: 'redis-semaphore (RedlockMutex)' };
-describeNightly(() => {
+describe('nightly', { tags: 'nightly' }, () => {
   const checks = [
     { name: 'a mutex that is used again gets a new token each time', run: reusesMutex },
   ];

@@ -5,6 +5,7 @@ import {
   LockAcquisitionError,
   NodeRedisAdapter,
 } from 'redlock-universal';
+import { describe } from 'vitest';
 import { describeForwardedClient } from '../cluster-suite.ts';
 import { describeLockClient } from '../contract-suite.ts';
 import { installedVersion } from '../installed-version.ts';
@@ -16,7 +17,6 @@ import {
   pollMs,
   triesWithin,
 } from '../lock-client.ts';
-import { describeNightly } from '../nightly.ts';
 import { databasesOption } from '../redlock.ts';
 import { describeDatabaseList, describeRedlockList } from '../redlock-list-suite.ts';
 
@@ -91,7 +91,7 @@ function isRefusal(error: unknown): boolean {
 }
 
 describeLockClient(redlockUniversal, import.meta.url);
-describeNightly(() => {
+describe('nightly', { tags: 'nightly' }, () => {
   describeForwardedClient(redlockUniversal);
   describeDatabaseList(redlockUniversal);
   describeRedlockList(redlockUniversal);

@@ -1,5 +1,6 @@
 import { Redis } from 'ioredis5';
 import Redlock from 'redlock3';
+import { describe } from 'vitest';
 import { describeForwardedClient } from '../cluster-suite.ts';
 import { describeLockClient } from '../contract-suite.ts';
 import { installedVersion } from '../installed-version.ts';
@@ -11,7 +12,6 @@ import {
   refusedBy,
   triesWithin,
 } from '../lock-client.ts';
-import { describeNightly } from '../nightly.ts';
 import { connectToAll, quitAll, readToken } from '../redlock.ts';
 import { describeDatabaseList, describeRedlockList } from '../redlock-list-suite.ts';
 
@@ -52,7 +52,7 @@ function isLockError(error: unknown): boolean {
   return error instanceof Redlock.LockError;
 }
 
-describeNightly(() => {
+describe('nightly', { tags: 'nightly' }, () => {
   describeLockClient(redlock3, import.meta.url);
   describeForwardedClient(redlock3);
   describeDatabaseList(redlock3);

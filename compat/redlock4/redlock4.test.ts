@@ -1,6 +1,6 @@
+import { describe } from 'vitest';
 import { describeForwardedClient } from '../cluster-suite.ts';
 import { describeLockClient } from '../contract-suite.ts';
-import { describeNightly } from '../nightly.ts';
 import {
   describeDatabaseList,
   describeListOfClientPorts,
@@ -11,7 +11,7 @@ import { redlock4Client } from './redlock4-client.ts';
 const redlock4 = redlock4Client();
 
 describeLockClient(redlock4, import.meta.url);
-describeNightly(() => {
+describe('nightly', { tags: 'nightly' }, () => {
   describeForwardedClient(redlock4);
   describeDatabaseList(redlock4, { takesSeveralKeys: true });
   describeRedlockList(redlock4, { takesSeveralKeys: true });

@@ -1,6 +1,6 @@
+import { describe } from 'vitest';
 import { describeForwardedClient, leaderFaults } from '../cluster-suite.ts';
 import { describeLockClient } from '../contract-suite.ts';
-import { describeNightly } from '../nightly.ts';
 import {
   describeDatabaseList,
   describeDatabaseListInClusterMode,
@@ -12,7 +12,7 @@ import { redlock5Client } from './redlock5-client.ts';
 const redlock5 = redlock5Client();
 const listOptions = { takesSeveralKeys: true, returnsAtMajority: true };
 
-describeNightly(() => {
+describe('nightly', { tags: 'nightly' }, () => {
   describeLockClient(redlock5, import.meta.url);
   describeForwardedClient(redlock5, leaderFaults);
   describeDatabaseList(redlock5, listOptions);

@@ -5,7 +5,6 @@ import { describeLockClient } from '../contract-suite.ts';
 import { installedVersion } from '../installed-version.ts';
 import { ioredisLocks } from '../ioredis.ts';
 import type { LockClient } from '../lock-client.ts';
-import { describeNightly } from '../nightly.ts';
 import { targetKind } from '../target.ts';
 
 const client: LockClient = {
@@ -19,5 +18,5 @@ const client: LockClient = {
 // Redis doesn't know the name `server`; only Valkey does.
 describe.skipIf(targetKind === 'redis')('the lock recipe for Valkey', () => {
   describeLockClient(client, import.meta.url);
-  describeNightly(() => describeForwardedClient(client));
+  describe('nightly', { tags: 'nightly' }, () => describeForwardedClient(client));
 });

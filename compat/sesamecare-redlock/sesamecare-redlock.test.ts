@@ -1,9 +1,9 @@
 import { ExecutionError, Redlock } from '@sesamecare-oss/redlock';
 import { Redis } from 'ioredis';
+import { describe } from 'vitest';
 import { describeForwardedClient } from '../cluster-suite.ts';
 import { describeLockClient } from '../contract-suite.ts';
 import { installedVersion } from '../installed-version.ts';
-import { describeNightly } from '../nightly.ts';
 import { redlockClient } from '../redlock.ts';
 import { describeListOfClientPorts, describeRedlockList } from '../redlock-list-suite.ts';
 
@@ -17,7 +17,7 @@ const sesamecareRedlock = redlockClient({
 });
 
 describeLockClient(sesamecareRedlock, import.meta.url);
-describeNightly(() => {
+describe('nightly', { tags: 'nightly' }, () => {
   describeForwardedClient(sesamecareRedlock);
   const listOptions = { takesSeveralKeys: true, returnsAtMajority: true };
   describeRedlockList(sesamecareRedlock, listOptions);
