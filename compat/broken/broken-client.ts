@@ -1,7 +1,12 @@
 import { randomUUID } from 'node:crypto';
 import { Redis } from 'ioredis5';
-import { type HeldLock, type LockClient, type LockSession, pollMs } from '../lock-client.ts';
-import { pollUntilHeld } from '../plain-recipe.ts';
+import {
+  type HeldLock,
+  type LockClient,
+  type LockSession,
+  pollMs,
+} from '../adapters/lock-client.ts';
+import { pollUntilHeld } from '../adapters/plain-recipe.ts';
 
 /* Lock clients with common mistakes, which the contract must detect. */
 

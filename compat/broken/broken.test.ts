@@ -1,11 +1,11 @@
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 import { CriticalSection } from '../../test/checker/critical-section.ts';
 import type { ServerProcess } from '../../test/harness/server-process.ts';
-import { describeBrokenInFailover, describeBrokenOnCluster } from '../cluster-suite.ts';
-import { type ContractContext, contractOf } from '../contract.ts';
-import type { Endpoint } from '../lock-client.ts';
-import { type LockObserver, openObserver } from '../lock-observer.ts';
-import { startTarget } from '../target.ts';
+import type { Endpoint } from '../adapters/lock-client.ts';
+import { type LockObserver, openObserver } from '../harness/lock-observer.ts';
+import { startTarget } from '../harness/target.ts';
+import { describeBrokenInFailover, describeBrokenOnCluster } from '../suites/cluster-suite.ts';
+import { type ContractContext, contractOf } from '../suites/contract.ts';
 import { brokenClient, brokenRedlock } from './broken-client.ts';
 
 /* The negative control for the contract: its checks must fail for broken clients. */

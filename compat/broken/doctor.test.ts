@@ -1,5 +1,7 @@
 import { randomUUID } from 'node:crypto';
 import { describe, expect, test } from 'vitest';
+import type { HeldLock, LockClient, LockSession } from '../adapters/lock-client.ts';
+import { targetKind } from '../harness/target.ts';
 import {
   describeCarelessClient,
   guardings,
@@ -7,10 +9,8 @@ import {
   type Scene,
   shortTtlMs,
   useScenes,
-} from '../careless-suite.ts';
-import { runWithDoctor } from '../doctor-check.ts';
-import type { HeldLock, LockClient, LockSession } from '../lock-client.ts';
-import { targetKind } from '../target.ts';
+} from '../suites/careless-suite.ts';
+import { runWithDoctor } from '../suites/doctor-check.ts';
 import { brokenClient, brokenRedlock, type Mistake } from './broken-client.ts';
 
 /* The doctor must name each broken client, and not its correct rival. */

@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest';
-import { ReleaseCheck } from '../lost-releases.ts';
+import { ReleaseCheck } from '../suites/lost-releases.ts';
 
 const usual = { error: '', tokenAfter: 5, validUntilMs: Number.POSITIVE_INFINITY };
 

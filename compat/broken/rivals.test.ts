@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest';
-import { type Claim, violationsOf } from '../rivals.ts';
+import { type Claim, violationsOf } from '../harness/rivals.ts';
 
 const first: Claim = { holder: 'A', fromMs: 0, untilMs: 10, token: 1 };
 const second: Claim = { holder: 'B', fromMs: 20, untilMs: 30, token: 2 };

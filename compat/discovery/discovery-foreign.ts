@@ -4,7 +4,7 @@ import { canCutLinks } from '../../test/harness/loopback.ts';
 import { type NodeFault, NodeGroup } from '../../test/harness/node-group.ts';
 import { expectRealTimeBelow } from '../../test/harness/real-time.ts';
 import { startServer } from '../../test/harness/server-process.ts';
-import { targetKind } from '../target.ts';
+import { targetKind } from '../harness/target.ts';
 import {
   addUser,
   buildLibraries,

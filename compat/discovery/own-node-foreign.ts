@@ -1,8 +1,8 @@
 import { afterAll, describe, expect, onTestFinished, test } from 'vitest';
 import { NodeGroup } from '../../test/harness/node-group.ts';
 import { lacks } from '../../test/harness/requirements.ts';
-import { placeHosts, startHaproxy } from '../haproxy.ts';
-import { targetKind } from '../target.ts';
+import { placeHosts, startHaproxy } from '../harness/haproxy.ts';
+import { targetKind } from '../harness/target.ts';
 import {
   addUser,
   buildLibraries,

@@ -6,7 +6,7 @@ import { expect, onTestFinished } from 'vitest';
 import { eventually } from '../../test/harness/eventually.ts';
 import type { NodeFault, NodeGroup } from '../../test/harness/node-group.ts';
 import type { Requirement } from '../../test/harness/requirements.ts';
-import { buildDriver } from '../driver-build.ts';
+import { buildDriver } from '../adapters/driver-build.ts';
 
 /*
  * A worker is a process that gets the mode, a list of addresses, the name of a master, and

@@ -1,6 +1,6 @@
 namespace Fencepost.Compat;
 
-/// <summary>The interface of a tested library, like compat/lock-client.ts.</summary>
+/// <summary>The interface of a tested library, like compat/adapters/lock-client.ts.</summary>
 public interface ILockLibrary
 {
     /// <summary>

@@ -5,7 +5,7 @@ namespace Fencepost.Compat;
 
 /// <summary>
 /// Reads requests from standard input and writes replies to standard output, as described in
-/// compat/lock-driver.ts. Arguments are StackExchange.Redis options for all connections, such as
+/// compat/adapters/lock-driver.ts. Arguments are StackExchange.Redis options for all connections, such as
 /// `protocol=resp3`.
 /// </summary>
 public static class Program

@@ -1,10 +1,10 @@
-import { describeClusterClient, describeForwardedClient } from '../cluster-suite.ts';
-import { describeConnection } from '../connection-contract.ts';
-import { describeLockClient } from '../contract-suite.ts';
-import { canDescribe } from '../driver-build.ts';
-import type { LockClient } from '../lock-client.ts';
-import { describeRedlockList } from '../redlock-list-suite.ts';
-import { targetKind } from '../target.ts';
+import { canDescribe } from '../adapters/driver-build.ts';
+import type { LockClient } from '../adapters/lock-client.ts';
+import { targetKind } from '../harness/target.ts';
+import { describeClusterClient, describeForwardedClient } from '../suites/cluster-suite.ts';
+import { describeConnection } from '../suites/connection-contract.ts';
+import { describeLockClient } from '../suites/contract-suite.ts';
+import { describeRedlockList } from '../suites/redlock-list-suite.ts';
 import { buildDotnet, type DotnetLibrary, dotnetClient } from './dotnet-client.ts';
 import { dotnetConnection } from './dotnet-connection.ts';
 

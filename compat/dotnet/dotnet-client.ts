@@ -1,9 +1,9 @@
 import { spawnSync } from 'node:child_process';
 import { readFileSync } from 'node:fs';
 import { fileURLToPath } from 'node:url';
-import type { LockClient } from '../lock-client.ts';
-import { drivenClient } from '../lock-driver.ts';
-import type { ListOptions } from '../redlock-list-suite.ts';
+import type { LockClient } from '../adapters/lock-client.ts';
+import { drivenClient } from '../adapters/lock-driver.ts';
+import type { ListOptions } from '../suites/redlock-list-suite.ts';
 
 export interface DotnetLibrary {
   /** The name of the library in LockDriver.csproj. */

@@ -1,5 +1,5 @@
-import type { Connection, ConnectionClient } from '../connection-contract.ts';
-import { LockDriver, readHandle } from '../lock-driver.ts';
+import { LockDriver, readHandle } from '../adapters/lock-driver.ts';
+import type { Connection, ConnectionClient } from '../suites/connection-contract.ts';
 import { type DotnetLibrary, dotnetProgram } from './dotnet-client.ts';
 
 /**

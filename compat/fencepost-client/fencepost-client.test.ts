@@ -3,7 +3,7 @@ import { Cluster as Cluster6, Redis as Redis6 } from 'ioredis6';
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 import { FencepostClient, type IoredisConnection } from '../../src/index.ts';
 import { type ServerProcess, startServer } from '../../test/harness/server-process.ts';
-import { targetKind } from '../target.ts';
+import { targetKind } from '../harness/target.ts';
 
 const login = { password: 'secret', lazyConnect: true };
 

@@ -1,12 +1,12 @@
 import { randomUUID } from 'node:crypto';
 import { Redis } from 'ioredis6';
 import { describe } from 'vitest';
-import { describeForwardedClient } from '../cluster-suite.ts';
-import { describeLockClient } from '../contract-suite.ts';
-import { installedVersion } from '../installed-version.ts';
-import type { HeldLock, LockClient } from '../lock-client.ts';
-import { pollUntilHeld } from '../plain-recipe.ts';
-import { targetHasTokens } from '../target.ts';
+import type { HeldLock, LockClient } from '../adapters/lock-client.ts';
+import { pollUntilHeld } from '../adapters/plain-recipe.ts';
+import { installedVersion } from '../harness/installed-version.ts';
+import { targetHasTokens } from '../harness/target.ts';
+import { describeForwardedClient } from '../suites/cluster-suite.ts';
+import { describeLockClient } from '../suites/contract-suite.ts';
 
 /** Sends KLOCK, KEXTEND and KUNLOCK with a client that doesn't know them. */
 const fencepostCommands: LockClient = {

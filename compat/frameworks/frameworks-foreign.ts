@@ -1,10 +1,10 @@
 import { readFileSync, writeFileSync } from 'node:fs';
 import { pathToFileURL } from 'node:url';
 import { findFailure, lacks } from '../../test/harness/requirements.ts';
-import { buildDriver, canDescribe, reportSkipped } from '../driver-build.ts';
+import { buildDriver, canDescribe, reportSkipped } from '../adapters/driver-build.ts';
+import { targetKind } from '../harness/target.ts';
 import { describePhp } from '../php/php-client.ts';
 import { prepareEnvironment } from '../python/environment.ts';
-import { targetKind } from '../target.ts';
 import { extractSection, type Section } from './page.ts';
 import { describeSection } from './page-suite.ts';
 

@@ -2,17 +2,18 @@ import { describe, expect, onTestFinished, test } from 'vitest';
 import { Connection } from '../../test/harness/connection.ts';
 import { NodeGroup } from '../../test/harness/node-group.ts';
 import { startServer } from '../../test/harness/server-process.ts';
-import { readFindings } from '../doctor-check.ts';
-import { type Process, startProcess } from '../framework-suite.ts';
-import { startHaproxy } from '../haproxy.ts';
-import { type LockObserver, openObserver } from '../lock-observer.ts';
-import { expectNoHiddenErrors } from '../target.ts';
+import { startHaproxy } from '../harness/haproxy.ts';
+import { type LockObserver, openObserver } from '../harness/lock-observer.ts';
+import { expectNoHiddenErrors } from '../harness/target.ts';
+import { readFindings } from '../suites/doctor-check.ts';
+import { type Process, startProcess } from '../suites/framework-suite.ts';
 import type { Section } from './page.ts';
 
 /*
  * Tests an application that a section of docs/frameworks.md configures. Its argument is a kind of
  * lock, and its environment has REDIS_URL and FENCEPOST_URL. Requests and replies are lines of
- * JSON, as in ../framework-suite.ts. An exception ends the application, and so fails the test.
+ * JSON, as in ../suites/framework-suite.ts. An exception ends the application, and so fails the
+ * test.
  *
  *   call    result
  *   ready   true, once the framework has started

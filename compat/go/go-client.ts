@@ -1,8 +1,8 @@
 import { readFileSync } from 'node:fs';
 import { fileURLToPath } from 'node:url';
-import { buildDriver } from '../driver-build.ts';
-import type { LockClient } from '../lock-client.ts';
-import { drivenClient } from '../lock-driver.ts';
+import { buildDriver } from '../adapters/driver-build.ts';
+import type { LockClient } from '../adapters/lock-client.ts';
+import { drivenClient } from '../adapters/lock-driver.ts';
 
 const program = fileURLToPath(new URL('./bin/driver', import.meta.url));
 const manifest = readFileSync(new URL('./go.mod', import.meta.url), 'utf8');

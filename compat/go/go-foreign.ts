@@ -1,11 +1,11 @@
-import { describeClusterClient, describeForwardedClient } from '../cluster-suite.ts';
-import { describeLockClient } from '../contract-suite.ts';
-import type { LockClient } from '../lock-client.ts';
+import type { LockClient } from '../adapters/lock-client.ts';
+import { describeClusterClient, describeForwardedClient } from '../suites/cluster-suite.ts';
+import { describeLockClient } from '../suites/contract-suite.ts';
 import {
   describeDatabaseList,
   describeDatabaseListInClusterMode,
   describeRedlockList,
-} from '../redlock-list-suite.ts';
+} from '../suites/redlock-list-suite.ts';
 import { buildGoDriver, goClient, inClusterMode } from './go-client.ts';
 
 /* Tests lock libraries for Go. */

@@ -1,4 +1,4 @@
-// Command driver runs lock libraries for Go. The protocol is described in compat/lock-driver.ts.
+// Command driver runs lock libraries for Go. The protocol is described in compat/adapters/lock-driver.ts.
 //
 // The first argument selects the library. With --cluster, it uses a Redis Cluster client.
 package main

@@ -1,10 +1,10 @@
 import Locks, { type Outcome } from 'ioredfour';
 import { Redis } from 'ioredis6';
 import { describe, expect, onTestFinished, test } from 'vitest';
-import { describeConfirmingClient, describeFailover } from '../cluster-suite.ts';
-import { installedVersion } from '../installed-version.ts';
-import type { Endpoint, HeldLock, LockClient, LockSession } from '../lock-client.ts';
-import { startTarget } from '../target.ts';
+import type { Endpoint, HeldLock, LockClient, LockSession } from '../adapters/lock-client.ts';
+import { installedVersion } from '../harness/installed-version.ts';
+import { startTarget } from '../harness/target.ts';
+import { describeConfirmingClient, describeFailover } from '../suites/cluster-suite.ts';
 
 /* With `minReplications`, ioredfour sends WAIT after each acquisition, and gives up without it. */
 

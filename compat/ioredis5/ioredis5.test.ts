@@ -1,10 +1,10 @@
 import { Redis } from 'ioredis5';
 import { describe } from 'vitest';
-import { describeForwardedClient } from '../cluster-suite.ts';
-import { describeConnection } from '../connection-contract.ts';
-import { describeLockClient } from '../contract-suite.ts';
-import { installedVersion } from '../installed-version.ts';
-import { type IoredisVersion, ioredisConnection, ioredisLocks } from '../ioredis.ts';
+import { type IoredisVersion, ioredisConnection, ioredisLocks } from '../adapters/ioredis.ts';
+import { installedVersion } from '../harness/installed-version.ts';
+import { describeForwardedClient } from '../suites/cluster-suite.ts';
+import { describeConnection } from '../suites/connection-contract.ts';
+import { describeLockClient } from '../suites/contract-suite.ts';
 
 const ioredis5: IoredisVersion = {
   version: installedVersion('ioredis5'),

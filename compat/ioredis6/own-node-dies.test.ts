@@ -6,8 +6,8 @@ import { Redis as Redis6 } from 'ioredis6';
 import { describe, expect, onTestFinished, test } from 'vitest';
 import { findFreePort } from '../../test/harness/free-port.ts';
 import { NodeGroup } from '../../test/harness/node-group.ts';
-import { releaseScript } from '../plain-recipe.ts';
-import { targetKind } from '../target.ts';
+import { releaseScript } from '../adapters/plain-recipe.ts';
+import { targetKind } from '../harness/target.ts';
 
 /*
  * ioredis with its default settings uses node 2 through a load balancer. The node runs its

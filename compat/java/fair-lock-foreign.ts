@@ -1,5 +1,5 @@
 import { test } from 'vitest';
-import { targetAndControl, withServer } from '../target.ts';
+import { targetAndControl, withServer } from '../harness/target.ts';
 import { buildJavaDriver } from './java-client.ts';
 import { junitMsMax, runJunit } from './junit.ts';
 

@@ -1,9 +1,9 @@
 import { spawnSync } from 'node:child_process';
 import { readFileSync } from 'node:fs';
 import { fileURLToPath } from 'node:url';
-import { canDescribe } from '../driver-build.ts';
-import type { LockClient } from '../lock-client.ts';
-import { drivenClient } from '../lock-driver.ts';
+import { canDescribe } from '../adapters/driver-build.ts';
+import type { LockClient } from '../adapters/lock-client.ts';
+import { drivenClient } from '../adapters/lock-driver.ts';
 
 export interface JavaLibrary extends Omit<LockClient, 'version' | 'open'> {
   /** The name in Library.java. */

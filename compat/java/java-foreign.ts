@@ -2,28 +2,28 @@ import { setTimeout as delay } from 'node:timers/promises';
 import { describe, expect, test } from 'vitest';
 import { NodeGroup } from '../../test/harness/node-group.ts';
 import {
-  describeCarelessClient,
-  guardings,
-  longTtlMs,
-  shortTtlMs,
-  useScenes,
-} from '../careless-suite.ts';
-import {
-  describeClusterClient,
-  describeConfirmingClient,
-  describeFailover,
-  describeForwardedClient,
-} from '../cluster-suite.ts';
-import { describeLockClient } from '../contract-suite.ts';
-import { describeDatabaseList } from '../redlock-list-suite.ts';
-import {
   expectNoHiddenErrors,
   startTarget,
   targetAndControl,
   targetArgs,
   targetKind,
   withServer,
-} from '../target.ts';
+} from '../harness/target.ts';
+import {
+  describeCarelessClient,
+  guardings,
+  longTtlMs,
+  shortTtlMs,
+  useScenes,
+} from '../suites/careless-suite.ts';
+import {
+  describeClusterClient,
+  describeConfirmingClient,
+  describeFailover,
+  describeForwardedClient,
+} from '../suites/cluster-suite.ts';
+import { describeLockClient } from '../suites/contract-suite.ts';
+import { describeDatabaseList } from '../suites/redlock-list-suite.ts';
 import {
   buildJavaDriver,
   classpathFile,

@@ -6,9 +6,6 @@ import {
 } from '@microfleet/ioredis-lock';
 import { Redis } from 'ioredis';
 import { describe } from 'vitest';
-import { describeForwardedClient } from '../cluster-suite.ts';
-import { describeLockClient } from '../contract-suite.ts';
-import { installedVersion } from '../installed-version.ts';
 import {
   acquireOnce,
   type HeldLock,
@@ -16,7 +13,10 @@ import {
   pollMs,
   refusedBy,
   triesWithin,
-} from '../lock-client.ts';
+} from '../adapters/lock-client.ts';
+import { installedVersion } from '../harness/installed-version.ts';
+import { describeForwardedClient } from '../suites/cluster-suite.ts';
+import { describeLockClient } from '../suites/contract-suite.ts';
 
 const microfleetIoredisLock: LockClient = {
   name: '@microfleet/ioredis-lock',

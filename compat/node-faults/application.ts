@@ -1,6 +1,6 @@
 import { randomUUID } from 'node:crypto';
 import { setTimeout as delay } from 'node:timers/promises';
-import type { Endpoint, LockSession } from '../lock-client.ts';
+import type { Endpoint, LockSession } from '../adapters/lock-client.ts';
 import { type Job, type JobPlan, jobTtlMs, runJob } from './jobs.ts';
 import type { Setup } from './setups.ts';
 

@@ -1,10 +1,10 @@
 import { setTimeout as delay } from 'node:timers/promises';
 import type { Connection } from '../../test/harness/connection.ts';
 import type { Prng } from '../../test/harness/prng.ts';
+import type { LockClient, LockMode, LockSession } from '../adapters/lock-client.ts';
+import { WaitEndedError } from '../adapters/lock-driver.ts';
 import { buildGoDriver, goClient } from '../go/go-client.ts';
 import { buildJavaDriver, javaClient } from '../java/java-client.ts';
-import type { LockClient, LockMode, LockSession } from '../lock-client.ts';
-import { WaitEndedError } from '../lock-driver.ts';
 import { describePhp } from '../php/php-client.ts';
 import { prepareEnvironment, pythonClient } from '../python/environment.ts';
 import { redlock4WithDefaults } from '../redlock4/redlock4-client.ts';

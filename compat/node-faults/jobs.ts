@@ -1,7 +1,7 @@
 import { setTimeout as delay } from 'node:timers/promises';
 import { messageOf } from '../../src/base/errors.ts';
-import type { HeldLock, LockMode, LockSession } from '../lock-client.ts';
-import { isLateReply } from '../lost-releases.ts';
+import type { HeldLock, LockMode, LockSession } from '../adapters/lock-client.ts';
+import { isLateReply } from '../suites/lost-releases.ts';
 
 /*
  * Runs the jobs of an application, and records what it sees. No lease expires during a test, so a

@@ -7,9 +7,9 @@ import { lacks } from '../../test/harness/requirements.ts';
 import { type ServerProcess, startServer } from '../../test/harness/server-process.ts';
 import { countUnreadConnections } from '../../test/harness/socket-owner.ts';
 import { seedOf } from '../../test/seed.ts';
-import { runsAllFaults } from '../cluster-suite.ts';
-import { type Balancer, placeHosts, startHaproxy } from '../haproxy.ts';
-import { targetArgs, targetKind } from '../target.ts';
+import { type Balancer, placeHosts, startHaproxy } from '../harness/haproxy.ts';
+import { targetArgs, targetKind } from '../harness/target.ts';
+import { runsAllFaults } from '../suites/cluster-suite.ts';
 import { type Contender, Contest } from './contenders.ts';
 import { hasLostRelease, type Job, violationsOf } from './jobs.ts';
 

@@ -1,5 +1,5 @@
+import type { LockClient, LockMode } from '../adapters/lock-client.ts';
 import { buildGoDriver, goClient } from '../go/go-client.ts';
-import type { LockClient, LockMode } from '../lock-client.ts';
 import { describePhp, type PhpLock } from '../php/php-client.ts';
 import { redlock4Client } from '../redlock4/redlock4-client.ts';
 import { redlock5Client } from '../redlock5/redlock5-client.ts';

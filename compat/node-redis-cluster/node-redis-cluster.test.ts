@@ -1,8 +1,8 @@
 import { createCluster } from 'redis6';
-import { describeClusterClient } from '../cluster-suite.ts';
-import { installedVersion } from '../installed-version.ts';
-import type { LockClient } from '../lock-client.ts';
-import { openRecipeSession } from '../plain-recipe.ts';
+import type { LockClient } from '../adapters/lock-client.ts';
+import { openRecipeSession } from '../adapters/plain-recipe.ts';
+import { installedVersion } from '../harness/installed-version.ts';
+import { describeClusterClient } from '../suites/cluster-suite.ts';
 
 const nodeRedisCluster: LockClient = {
   name: 'redis (node-redis, createCluster)',

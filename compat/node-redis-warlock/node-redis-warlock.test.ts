@@ -1,10 +1,10 @@
 import createWarlock from 'node-redis-warlock';
 import { createClient } from 'redis3';
 import { describe } from 'vitest';
-import { describeForwardedClient } from '../cluster-suite.ts';
-import { describeLockClient } from '../contract-suite.ts';
-import { installedVersion } from '../installed-version.ts';
-import { type LockClient, pollMs, triesWithin } from '../lock-client.ts';
+import { type LockClient, pollMs, triesWithin } from '../adapters/lock-client.ts';
+import { installedVersion } from '../harness/installed-version.ts';
+import { describeForwardedClient } from '../suites/cluster-suite.ts';
+import { describeLockClient } from '../suites/contract-suite.ts';
 
 type Warlock = ReturnType<typeof createWarlock>;
 type Unlock = Parameters<Parameters<Warlock['optimistic']>[4]>[1];

@@ -1,10 +1,14 @@
 import { createClient, WatchError } from 'redis4';
 import { describe } from 'vitest';
-import { describeForwardedClient } from '../cluster-suite.ts';
-import { describeConnection } from '../connection-contract.ts';
-import { describeLockClient } from '../contract-suite.ts';
-import { installedVersion } from '../installed-version.ts';
-import { type NodeRedisVersion, nodeRedisConnection, nodeRedisLocks } from '../node-redis.ts';
+import {
+  type NodeRedisVersion,
+  nodeRedisConnection,
+  nodeRedisLocks,
+} from '../adapters/node-redis.ts';
+import { installedVersion } from '../harness/installed-version.ts';
+import { describeForwardedClient } from '../suites/cluster-suite.ts';
+import { describeConnection } from '../suites/connection-contract.ts';
+import { describeLockClient } from '../suites/contract-suite.ts';
 
 const nodeRedis4: NodeRedisVersion = {
   version: installedVersion('redis4'),

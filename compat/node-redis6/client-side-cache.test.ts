@@ -1,7 +1,7 @@
 import { createClient } from 'redis6';
 import { expect, onTestFinished, test } from 'vitest';
 import { startServer } from '../../test/harness/server-process.ts';
-import { targetKind } from '../target.ts';
+import { targetKind } from '../harness/target.ts';
 
 test('node-redis with clientSideCache reads its own writes on a single node', async () => {
   const server = await startServer({ kind: targetKind });

@@ -1,9 +1,9 @@
 import { randomUUID } from 'node:crypto';
 import { expect, test } from 'vitest';
-import { describeClusterClient, describeForwardedClient } from '../cluster-suite.ts';
-import { describeLockClient } from '../contract-suite.ts';
-import type { LockClient } from '../lock-client.ts';
-import { startTarget } from '../target.ts';
+import type { LockClient } from '../adapters/lock-client.ts';
+import { startTarget } from '../harness/target.ts';
+import { describeClusterClient, describeForwardedClient } from '../suites/cluster-suite.ts';
+import { describeLockClient } from '../suites/contract-suite.ts';
 import { describePhp, type PhpLock } from './php-client.ts';
 
 /* Tests Laravel's `Cache::lock`, and `Redis::funnel` and `Redis::throttle` with a limit of one. */

@@ -5,7 +5,7 @@ import {
   describeFramework,
   expectClearingIsNamed,
   expectNothingSerious,
-} from '../framework-suite.ts';
+} from '../suites/framework-suite.ts';
 import { describePhp } from './php-client.ts';
 
 /* Tests Laravel's `ShouldBeUnique` jobs, its login throttle, and `forceRelease`. */

@@ -1,6 +1,6 @@
 <?php
 
-/* One process of a Laravel application. compat/framework-suite.ts has the protocol. */
+/* One process of a Laravel application. compat/suites/framework-suite.ts has the protocol. */
 
 declare(strict_types=1);
 

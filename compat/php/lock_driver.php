@@ -1,7 +1,7 @@
 <?php
 
 /*
- * Runs the locks of PHP libraries. The protocol is described in compat/lock-driver.ts. The first
+ * Runs the locks of PHP libraries. The protocol is described in compat/adapters/lock-driver.ts. The first
  * argument selects the library, the second one its Redis client: phpredis or predis. With the
  * argument --cluster, the client runs in cluster mode. Symfony takes two more arguments:
  *

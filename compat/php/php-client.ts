@@ -1,8 +1,8 @@
 import { spawnSync } from 'node:child_process';
 import { fileURLToPath } from 'node:url';
-import { canDescribe } from '../driver-build.ts';
-import type { LockClient } from '../lock-client.ts';
-import { drivenClient } from '../lock-driver.ts';
+import { canDescribe } from '../adapters/driver-build.ts';
+import type { LockClient } from '../adapters/lock-client.ts';
+import { drivenClient } from '../adapters/lock-driver.ts';
 
 export interface PhpLibrary {
   readonly name: string;

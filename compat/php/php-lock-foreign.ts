@@ -1,4 +1,4 @@
-import { describeDatabaseList } from '../redlock-list-suite.ts';
+import { describeDatabaseList } from '../suites/redlock-list-suite.ts';
 import { describePhp } from './php-client.ts';
 
 const name = 'php-lock';

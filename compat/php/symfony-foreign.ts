@@ -2,11 +2,11 @@ import { randomUUID } from 'node:crypto';
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 import { NodeGroup } from '../../test/harness/node-group.ts';
 import type { ServerProcess } from '../../test/harness/server-process.ts';
-import { describeForwardedClient } from '../cluster-suite.ts';
-import { describeLockClient } from '../contract-suite.ts';
-import type { LockClient } from '../lock-client.ts';
-import { describeDatabaseList, describeRedlockList } from '../redlock-list-suite.ts';
-import { startTarget, targetKind } from '../target.ts';
+import type { LockClient } from '../adapters/lock-client.ts';
+import { startTarget, targetKind } from '../harness/target.ts';
+import { describeForwardedClient } from '../suites/cluster-suite.ts';
+import { describeLockClient } from '../suites/contract-suite.ts';
+import { describeDatabaseList, describeRedlockList } from '../suites/redlock-list-suite.ts';
 import { describePhp } from './php-client.ts';
 
 /*

@@ -3,7 +3,7 @@ import { fileURLToPath } from 'node:url';
 import { promisify } from 'node:util';
 import { describe, expect, test } from 'vitest';
 import type { ServerKind } from '../../test/harness/server-process.ts';
-import { targetAndControl, withServer } from '../target.ts';
+import { targetAndControl, withServer } from '../harness/target.ts';
 import { describePhp } from './php-client.ts';
 
 /* Runs the scenarios of symfony_scenarios.php with Fencepost, and with Redis as the control. */

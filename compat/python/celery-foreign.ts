@@ -5,7 +5,7 @@ import {
   expectClearingIsNamed,
   expectNothingSerious,
   longSeconds,
-} from '../framework-suite.ts';
+} from '../suites/framework-suite.ts';
 import { prepareEnvironment } from './environment.ts';
 
 /* Tests celery-once, and the lock that `cache.add` and `cache.delete` make in Django. */

@@ -1,4 +1,4 @@
-"""One process of a Django application with Celery. compat/framework-suite.ts has the protocol."""
+"""One process of a Django application with Celery. compat/suites/framework-suite.ts has the protocol."""
 
 import json
 import sys

@@ -1,9 +1,9 @@
 import { existsSync, readFileSync } from 'node:fs';
 import { fileURLToPath } from 'node:url';
 import { findFailure } from '../../test/harness/requirements.ts';
-import { canDescribe } from '../driver-build.ts';
-import type { LockClient } from '../lock-client.ts';
-import { drivenClient } from '../lock-driver.ts';
+import { canDescribe } from '../adapters/driver-build.ts';
+import type { LockClient } from '../adapters/lock-client.ts';
+import { drivenClient } from '../adapters/lock-driver.ts';
 
 const folder = fileURLToPath(new URL('.', import.meta.url));
 

@@ -1,7 +1,7 @@
 import { randomUUID } from 'node:crypto';
 import { expect, onTestFinished } from 'vitest';
 import { eventually } from '../../test/harness/eventually.ts';
-import type { LockSession } from '../lock-client.ts';
+import type { LockSession } from '../adapters/lock-client.ts';
 import {
   databaseFaults,
   duringFault,
@@ -9,7 +9,7 @@ import {
   type ListCheck,
   type ListContext,
   listForFault,
-} from '../redlock-list-suite.ts';
+} from '../suites/redlock-list-suite.ts';
 
 /** pottery's `NextID` keeps a counter on each server of its list, and raises it on a majority. */
 export const nextIdChecks: readonly ListCheck[] = databaseFaults.map((fault) => ({

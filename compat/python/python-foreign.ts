@@ -1,13 +1,13 @@
+import type { LockClient } from '../adapters/lock-client.ts';
 import {
   allOutages,
   describeClusterClient,
   describeConfirmingClient,
   describeFailover,
   describeForwardedClient,
-} from '../cluster-suite.ts';
-import { describeLockClient } from '../contract-suite.ts';
-import type { LockClient } from '../lock-client.ts';
-import { describeDatabaseList, describeRedlockList } from '../redlock-list-suite.ts';
+} from '../suites/cluster-suite.ts';
+import { describeLockClient } from '../suites/contract-suite.ts';
+import { describeDatabaseList, describeRedlockList } from '../suites/redlock-list-suite.ts';
 import { prepareEnvironment, pythonClient } from './environment.ts';
 import { nextIdChecks } from './next-id.ts';
 

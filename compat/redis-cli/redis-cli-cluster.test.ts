@@ -1,7 +1,7 @@
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 import { NodeGroup } from '../../test/harness/node-group.ts';
 import { lacks } from '../../test/harness/requirements.ts';
-import { targetKind } from '../target.ts';
+import { targetKind } from '../harness/target.ts';
 import { runRedisCli } from './run-redis-cli.ts';
 
 /* Tests the cluster mode (`-c`) and the cluster check of redis-cli with three nodes. */

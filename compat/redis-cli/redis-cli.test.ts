@@ -4,9 +4,9 @@ import { stripVTControlCharacters } from 'node:util';
 import { afterAll, beforeAll, beforeEach, describe, expect, test } from 'vitest';
 import { lacks } from '../../test/harness/requirements.ts';
 import type { ServerProcess } from '../../test/harness/server-process.ts';
-import { listCommands } from '../command-listing.ts';
-import { startRecordingProxy } from '../recording-proxy.ts';
-import { startTarget } from '../target.ts';
+import { listCommands } from '../harness/command-listing.ts';
+import { startRecordingProxy } from '../harness/recording-proxy.ts';
+import { startTarget } from '../harness/target.ts';
 import { findRedisCli, runInteractive, runRedisCli, startRedisCli } from './run-redis-cli.ts';
 
 /* Tests the modes of redis-cli, which send different commands. */

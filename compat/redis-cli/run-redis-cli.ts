@@ -1,5 +1,5 @@
 import { type ChildProcess, spawn, spawnSync } from 'node:child_process';
-import type { Endpoint } from '../lock-client.ts';
+import type { Endpoint } from '../adapters/lock-client.ts';
 
 export interface CliResult {
   readonly code: number | null;

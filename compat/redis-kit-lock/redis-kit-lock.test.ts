@@ -1,19 +1,19 @@
 import { Redlock } from '@redis-kit/lock';
 import { createClient } from 'redis5';
 import { describe } from 'vitest';
-import { describeForwardedClient } from '../cluster-suite.ts';
-import { describeLockClient } from '../contract-suite.ts';
-import { installedVersion } from '../installed-version.ts';
 import {
   type Endpoint,
   type HeldLock,
   type LockClient,
   pollMs,
   triesWithin,
-} from '../lock-client.ts';
-import { findToken } from '../lock-observer.ts';
-import { databasesOption } from '../redlock.ts';
-import { describeDatabaseList, describeRedlockList } from '../redlock-list-suite.ts';
+} from '../adapters/lock-client.ts';
+import { databasesOption } from '../adapters/redlock.ts';
+import { installedVersion } from '../harness/installed-version.ts';
+import { findToken } from '../harness/lock-observer.ts';
+import { describeForwardedClient } from '../suites/cluster-suite.ts';
+import { describeLockClient } from '../suites/contract-suite.ts';
+import { describeDatabaseList, describeRedlockList } from '../suites/redlock-list-suite.ts';
 
 /*
  * The library needs node-redis 5, and gets its connections. But the package named `redis` in this

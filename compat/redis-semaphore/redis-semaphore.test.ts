@@ -2,23 +2,23 @@ import { randomUUID } from 'node:crypto';
 import { Redis } from 'ioredis';
 import { type LockOptions, Mutex, RedlockMultiSemaphore, RedlockMutex } from 'redis-semaphore';
 import { describe, expect, onTestFinished } from 'vitest';
+import { type HeldLock, type LockClient, pollMs } from '../adapters/lock-client.ts';
+import { connectToAll, quitAll, readToken } from '../adapters/redlock.ts';
+import { installedVersion } from '../harness/installed-version.ts';
 import {
   describeFailover,
   describeForwardedClient,
   leaderFaults,
   runsAllFaults,
-} from '../cluster-suite.ts';
-import { acquireContended } from '../contract.ts';
-import { describeLockClient } from '../contract-suite.ts';
-import { installedVersion } from '../installed-version.ts';
-import { type HeldLock, type LockClient, pollMs } from '../lock-client.ts';
-import { connectToAll, quitAll, readToken } from '../redlock.ts';
+} from '../suites/cluster-suite.ts';
+import { acquireContended } from '../suites/contract.ts';
+import { describeLockClient } from '../suites/contract-suite.ts';
 import {
   describeDatabaseList,
   describeListOfClientPorts,
   describeRedlockList,
   type ListContext,
-} from '../redlock-list-suite.ts';
+} from '../suites/redlock-list-suite.ts';
 
 type AnyMutex = Mutex | RedlockMutex | RedlockMultiSemaphore;
 

@@ -9,9 +9,9 @@ import {
 } from 'redis-semaphore';
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 import type { ServerProcess } from '../../test/harness/server-process.ts';
-import { installedVersion } from '../installed-version.ts';
-import { pollMs } from '../lock-client.ts';
-import { startTarget } from '../target.ts';
+import { pollMs } from '../adapters/lock-client.ts';
+import { installedVersion } from '../harness/installed-version.ts';
+import { startTarget } from '../harness/target.ts';
 
 /*
  * Tests the semaphores of redis-semaphore, which store one member per permit in a sorted set. Its

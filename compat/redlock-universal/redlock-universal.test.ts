@@ -6,9 +6,6 @@ import {
   NodeRedisAdapter,
 } from 'redlock-universal';
 import { describe } from 'vitest';
-import { describeForwardedClient } from '../cluster-suite.ts';
-import { describeLockClient } from '../contract-suite.ts';
-import { installedVersion } from '../installed-version.ts';
 import {
   acquireOnce,
   type Endpoint,
@@ -16,9 +13,12 @@ import {
   type LockClient,
   pollMs,
   triesWithin,
-} from '../lock-client.ts';
-import { databasesOption } from '../redlock.ts';
-import { describeDatabaseList, describeRedlockList } from '../redlock-list-suite.ts';
+} from '../adapters/lock-client.ts';
+import { databasesOption } from '../adapters/redlock.ts';
+import { installedVersion } from '../harness/installed-version.ts';
+import { describeForwardedClient } from '../suites/cluster-suite.ts';
+import { describeLockClient } from '../suites/contract-suite.ts';
+import { describeDatabaseList, describeRedlockList } from '../suites/redlock-list-suite.ts';
 
 /** Uses node-redis 6, so that a lock library is also tested over RESP3. */
 const redlockUniversal: LockClient = {

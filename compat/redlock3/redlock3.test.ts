@@ -1,9 +1,6 @@
 import { Redis } from 'ioredis5';
 import Redlock from 'redlock3';
 import { describe } from 'vitest';
-import { describeForwardedClient } from '../cluster-suite.ts';
-import { describeLockClient } from '../contract-suite.ts';
-import { installedVersion } from '../installed-version.ts';
 import {
   acquireOnce,
   type HeldLock,
@@ -11,9 +8,12 @@ import {
   pollMs,
   refusedBy,
   triesWithin,
-} from '../lock-client.ts';
-import { connectToAll, quitAll, readToken } from '../redlock.ts';
-import { describeDatabaseList, describeRedlockList } from '../redlock-list-suite.ts';
+} from '../adapters/lock-client.ts';
+import { connectToAll, quitAll, readToken } from '../adapters/redlock.ts';
+import { installedVersion } from '../harness/installed-version.ts';
+import { describeForwardedClient } from '../suites/cluster-suite.ts';
+import { describeLockClient } from '../suites/contract-suite.ts';
+import { describeDatabaseList, describeRedlockList } from '../suites/redlock-list-suite.ts';
 
 const redlock3: LockClient = {
   name: 'redlock',

@@ -3,8 +3,8 @@ import Redlock from 'redlock4';
 import { expect, onTestFinished, test } from 'vitest';
 import { NodeGroup } from '../../test/harness/node-group.ts';
 import { lacks } from '../../test/harness/requirements.ts';
-import { startHaproxy } from '../haproxy.ts';
-import { targetKind } from '../target.ts';
+import { startHaproxy } from '../harness/haproxy.ts';
+import { targetKind } from '../harness/target.ts';
 
 const ttlMs = 600_000;
 

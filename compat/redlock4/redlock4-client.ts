@@ -1,6 +1,5 @@
 import { Redis } from 'ioredis5';
 import Redlock, { type Settings } from 'redlock4';
-import { installedVersion } from '../installed-version.ts';
 import {
   acquireOnce,
   type HeldLock,
@@ -8,8 +7,9 @@ import {
   pollMs,
   refusedBy,
   triesWithin,
-} from '../lock-client.ts';
-import { connectToAll, quitAll, type RetryOptions, readToken } from '../redlock.ts';
+} from '../adapters/lock-client.ts';
+import { connectToAll, quitAll, type RetryOptions, readToken } from '../adapters/redlock.ts';
+import { installedVersion } from '../harness/installed-version.ts';
 
 /** @param overrides options for ioredis */
 export function redlock4Client(overrides: RetryOptions = {}): LockClient {

@@ -1,11 +1,11 @@
 import { describe } from 'vitest';
-import { describeForwardedClient } from '../cluster-suite.ts';
-import { describeLockClient } from '../contract-suite.ts';
+import { describeForwardedClient } from '../suites/cluster-suite.ts';
+import { describeLockClient } from '../suites/contract-suite.ts';
 import {
   describeDatabaseList,
   describeListOfClientPorts,
   describeRedlockList,
-} from '../redlock-list-suite.ts';
+} from '../suites/redlock-list-suite.ts';
 import { redlock4Client } from './redlock4-client.ts';
 
 const redlock4 = redlock4Client();

@@ -1,8 +1,8 @@
 import { Redis } from 'ioredis5';
 import Redlock, { ExecutionError } from 'redlock5';
-import { installedVersion } from '../installed-version.ts';
-import type { LockClient } from '../lock-client.ts';
-import { type RetryOptions, redlockClient } from '../redlock.ts';
+import type { LockClient } from '../adapters/lock-client.ts';
+import { type RetryOptions, redlockClient } from '../adapters/redlock.ts';
+import { installedVersion } from '../harness/installed-version.ts';
 
 /** @param overrides options for ioredis */
 export function redlock5Client(overrides: RetryOptions = {}): LockClient {

@@ -1,12 +1,12 @@
 import { describe } from 'vitest';
-import { describeForwardedClient, leaderFaults } from '../cluster-suite.ts';
-import { describeLockClient } from '../contract-suite.ts';
+import { describeForwardedClient, leaderFaults } from '../suites/cluster-suite.ts';
+import { describeLockClient } from '../suites/contract-suite.ts';
 import {
   describeDatabaseList,
   describeDatabaseListInClusterMode,
   describeListOfClientPorts,
   describeRedlockList,
-} from '../redlock-list-suite.ts';
+} from '../suites/redlock-list-suite.ts';
 import { redlock5Client } from './redlock5-client.ts';
 
 const redlock5 = redlock5Client();

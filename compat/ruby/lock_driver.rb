@@ -1,7 +1,7 @@
 # frozen_string_literal: true
 
 # Runs the lock recipe from the Redis documentation with redis-rb. The protocol is described in
-# compat/lock-driver.ts. With the argument --cluster, redis-rb runs in cluster mode.
+# compat/adapters/lock-driver.ts. With the argument --cluster, redis-rb runs in cluster mode.
 
 require "json"
 require "redis"

@@ -1,10 +1,10 @@
 import { execFileSync } from 'node:child_process';
 import { fileURLToPath } from 'node:url';
 import { findFailure } from '../../test/harness/requirements.ts';
-import { describeClusterClient, describeForwardedClient } from '../cluster-suite.ts';
-import { describeLockClient } from '../contract-suite.ts';
-import { canDescribe } from '../driver-build.ts';
-import { drivenClient } from '../lock-driver.ts';
+import { canDescribe } from '../adapters/driver-build.ts';
+import { drivenClient } from '../adapters/lock-driver.ts';
+import { describeClusterClient, describeForwardedClient } from '../suites/cluster-suite.ts';
+import { describeLockClient } from '../suites/contract-suite.ts';
 
 /* Tests redis-rb, which has no locks of its own, with the recipe from the Redis documentation. */
 

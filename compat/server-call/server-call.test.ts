@@ -1,11 +1,11 @@
 import { Redis } from 'ioredis6';
 import { describe } from 'vitest';
-import { describeForwardedClient } from '../cluster-suite.ts';
-import { describeLockClient } from '../contract-suite.ts';
-import { installedVersion } from '../installed-version.ts';
-import { ioredisLocks } from '../ioredis.ts';
-import type { LockClient } from '../lock-client.ts';
-import { targetKind } from '../target.ts';
+import { ioredisLocks } from '../adapters/ioredis.ts';
+import type { LockClient } from '../adapters/lock-client.ts';
+import { installedVersion } from '../harness/installed-version.ts';
+import { targetKind } from '../harness/target.ts';
+import { describeForwardedClient } from '../suites/cluster-suite.ts';
+import { describeLockClient } from '../suites/contract-suite.ts';
 
 const client: LockClient = {
   ...ioredisLocks(

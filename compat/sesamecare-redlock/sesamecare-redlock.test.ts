@@ -1,11 +1,11 @@
 import { ExecutionError, Redlock } from '@sesamecare-oss/redlock';
 import { Redis } from 'ioredis';
 import { describe } from 'vitest';
-import { describeForwardedClient } from '../cluster-suite.ts';
-import { describeLockClient } from '../contract-suite.ts';
-import { installedVersion } from '../installed-version.ts';
-import { redlockClient } from '../redlock.ts';
-import { describeListOfClientPorts, describeRedlockList } from '../redlock-list-suite.ts';
+import { redlockClient } from '../adapters/redlock.ts';
+import { installedVersion } from '../harness/installed-version.ts';
+import { describeForwardedClient } from '../suites/cluster-suite.ts';
+import { describeLockClient } from '../suites/contract-suite.ts';
+import { describeListOfClientPorts, describeRedlockList } from '../suites/redlock-list-suite.ts';
 
 /** Its scripts select the same database on every server, so it can't use a database per node. */
 const sesamecareRedlock = redlockClient({

@@ -1,8 +1,8 @@
 import { randomUUID } from 'node:crypto';
 import { Connection } from '../../test/harness/connection.ts';
-import { describeCarelessClient } from '../careless-suite.ts';
-import type { HeldLock, LockClient } from '../lock-client.ts';
-import { pollUntilHeld } from '../plain-recipe.ts';
+import type { HeldLock, LockClient } from '../adapters/lock-client.ts';
+import { pollUntilHeld } from '../adapters/plain-recipe.ts';
+import { describeCarelessClient } from '../suites/careless-suite.ts';
 import { handshakeOf } from './handshake.ts';
 
 /*

@@ -5,8 +5,8 @@ import { eventually } from '../../test/harness/eventually.ts';
 import { canCutLinks } from '../../test/harness/loopback.ts';
 import { NodeGroup } from '../../test/harness/node-group.ts';
 import { releaseScript } from '../../test/harness/request.ts';
-import { findToken } from '../lock-observer.ts';
-import { targetKind } from '../target.ts';
+import { findToken } from '../harness/lock-observer.ts';
+import { targetKind } from '../harness/target.ts';
 import {
   configurationChannel,
   handshakeOf,

@@ -1,7 +1,7 @@
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 import { Connection } from '../../test/harness/connection.ts';
 import type { ServerProcess } from '../../test/harness/server-process.ts';
-import { startTarget, targetKind } from '../target.ts';
+import { startTarget, targetKind } from '../harness/target.ts';
 import { configurationChannel as channel, handshakeOf, inferredMode, tracer } from './handshake.ts';
 
 /*

@@ -1,6 +1,6 @@
 import { Cluster, Redis } from 'ioredis';
 import { afterAll, beforeAll, describe, expect, onTestFinished, test } from 'vitest';
-import { type Balancer, startHaproxy, usesAllNodes } from '../../compat/haproxy.ts';
+import { type Balancer, startHaproxy, usesAllNodes } from '../../compat/harness/haproxy.ts';
 import { Connection } from '../harness/connection.ts';
 import { monotonicMs } from '../harness/elapse.ts';
 import { eventually } from '../harness/eventually.ts';

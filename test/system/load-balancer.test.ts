@@ -1,5 +1,5 @@
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
-import { type Balancer, reload, startHaproxy, usesAllNodes } from '../../compat/haproxy.ts';
+import { type Balancer, reload, startHaproxy, usesAllNodes } from '../../compat/harness/haproxy.ts';
 import { Connection } from '../harness/connection.ts';
 import { NodeGroup } from '../harness/node-group.ts';
 import { lacks } from '../harness/requirements.ts';

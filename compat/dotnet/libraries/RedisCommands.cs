@@ -4,7 +4,7 @@ using StackExchange.Redis;
 namespace Fencepost.Compat;
 
 /// <summary>
-/// Implements compat/connection-contract.ts. StackExchange.Redis has no WATCH, but transactions with
+/// Implements compat/suites/connection-contract.ts. StackExchange.Redis has no WATCH, but transactions with
 /// conditions.
 /// </summary>
 internal sealed partial class Session : ICommandSession

@@ -1,4 +1,4 @@
-//! Runs lock libraries for Rust. The protocol is described in compat/lock-driver.ts.
+//! Runs lock libraries for Rust. The protocol is described in compat/adapters/lock-driver.ts.
 //!
 //! The first argument selects the library. With `--cluster`, rslock uses a Redis Cluster client.
 

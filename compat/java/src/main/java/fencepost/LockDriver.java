@@ -19,7 +19,7 @@ import java.util.concurrent.atomic.AtomicInteger;
 
 /**
  * Reads requests from standard input and writes replies to standard output, as described in
- * compat/lock-driver.ts. The argument is the name of a {@link Library}.
+ * compat/adapters/lock-driver.ts. The argument is the name of a {@link Library}.
  */
 public final class LockDriver {
   private static final Gson JSON = new Gson();

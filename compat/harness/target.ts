@@ -1,12 +1,12 @@
 import { expect } from 'vitest';
-import { lacks } from '../test/harness/requirements.ts';
+import { lacks } from '../../test/harness/requirements.ts';
 import {
   type ServerKind,
   type ServerOptions,
   type ServerProcess,
   serverKinds,
   startServer,
-} from '../test/harness/server-process.ts';
+} from '../../test/harness/server-process.ts';
 
 /*
  * The suite tests Fencepost by default. `COMPAT_TARGET=redis` runs the same checks with

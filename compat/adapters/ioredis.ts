@@ -1,4 +1,4 @@
-import type { ConnectionClient } from './connection-contract.ts';
+import type { ConnectionClient } from '../suites/connection-contract.ts';
 import type { Endpoint, LockClient } from './lock-client.ts';
 import { openRecipeSession, type RecipeCalls, type ScriptTable } from './plain-recipe.ts';
 

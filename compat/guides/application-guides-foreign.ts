@@ -5,12 +5,12 @@ import { delimiter, dirname, join } from 'node:path';
 import { fileURLToPath } from 'node:url';
 import { promisify } from 'node:util';
 import { afterAll, beforeAll, describe, expect, onTestFinished, test } from 'vitest';
-import { fencepostVersion } from '../src/telemetry/version.ts';
-import { reservePorts } from '../test/harness/free-port.ts';
-import { findFailure, lacks } from '../test/harness/requirements.ts';
-import { RunningProcess } from '../test/harness/running-process.ts';
-import { startServer } from '../test/harness/server-process.ts';
-import { prepareEnvironment } from './python/environment.ts';
+import { fencepostVersion } from '../../src/telemetry/version.ts';
+import { reservePorts } from '../../test/harness/free-port.ts';
+import { findFailure, lacks } from '../../test/harness/requirements.ts';
+import { RunningProcess } from '../../test/harness/running-process.ts';
+import { startServer } from '../../test/harness/server-process.ts';
+import { prepareEnvironment } from '../python/environment.ts';
 
 /*
  * Pastes the guides for applications, with the real libraries. The cluster has the files from step
@@ -18,7 +18,7 @@ import { prepareEnvironment } from './python/environment.ts';
  * addresses, ports and paths, and add no login.
  */
 
-const root = fileURLToPath(new URL('..', import.meta.url));
+const root = fileURLToPath(new URL('../..', import.meta.url));
 const folder = fs.mkdtempSync(join(tmpdir(), 'fencepost-guides-'));
 const ports = new Map<string, number>();
 const nodes: RunningProcess[] = [];

@@ -1,5 +1,5 @@
 import { connect, createServer, type Server, type Socket } from 'node:net';
-import type { Endpoint } from './lock-client.ts';
+import type { Endpoint } from '../adapters/lock-client.ts';
 import { type Request, RequestReader } from './request-reader.ts';
 
 /*

@@ -4,10 +4,10 @@ import { connect, createServer } from 'node:net';
 import { createInterface } from 'node:readline';
 import { setTimeout as delay } from 'node:timers/promises';
 import { describe, expect, onTestFinished, test } from 'vitest';
-import { startServer } from '../test/harness/server-process.ts';
+import { startServer } from '../../test/harness/server-process.ts';
+import { type LockObserver, openObserver } from '../harness/lock-observer.ts';
+import { expectNoHiddenErrors, targetKind } from '../harness/target.ts';
 import { readFindings } from './doctor-check.ts';
-import { type LockObserver, openObserver } from './lock-observer.ts';
-import { expectNoHiddenErrors, targetKind } from './target.ts';
 
 /*
  * Tests the doctor and the guard with the locks of web frameworks, on two machines. Each process of

@@ -1,11 +1,11 @@
 import { randomUUID } from 'node:crypto';
 import { setTimeout as delay } from 'node:timers/promises';
 import { expect } from 'vitest';
-import { messageOf } from '../src/base/errors.ts';
-import { CriticalSection } from '../test/checker/critical-section.ts';
-import { eventually } from '../test/harness/eventually.ts';
+import { messageOf } from '../../src/base/errors.ts';
+import { CriticalSection } from '../../test/checker/critical-section.ts';
+import { eventually } from '../../test/harness/eventually.ts';
+import { type HeldLock, type LockSession, pollMs } from '../adapters/lock-client.ts';
 import type { ContractContext } from './contract.ts';
-import { type HeldLock, type LockSession, pollMs } from './lock-client.ts';
 
 /*
  * The contract for a failover, as the clients of a healthy node see it: no exception, no lost lock

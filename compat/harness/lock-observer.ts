@@ -1,5 +1,5 @@
 import { Redis } from 'ioredis5';
-import type { Endpoint } from './lock-client.ts';
+import type { Endpoint } from '../adapters/lock-client.ts';
 import { targetHasTokens } from './target.ts';
 
 /*

@@ -1,8 +1,8 @@
 import { setTimeout as delay } from 'node:timers/promises';
-import { messageOf } from '../src/base/errors.ts';
-import { eventually } from '../test/harness/eventually.ts';
-import { type HeldLock, type LockSession, pollMs } from './lock-client.ts';
-import type { ReleaseCheck } from './lost-releases.ts';
+import { messageOf } from '../../src/base/errors.ts';
+import { eventually } from '../../test/harness/eventually.ts';
+import { type HeldLock, type LockSession, pollMs } from '../adapters/lock-client.ts';
+import type { ReleaseCheck } from '../suites/lost-releases.ts';
 
 /*
  * Clients that compete for one lock while nodes fail. Their leases are short, because a lost

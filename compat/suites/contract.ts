@@ -1,8 +1,8 @@
 import { randomUUID } from 'node:crypto';
 import { setTimeout as delay } from 'node:timers/promises';
 import { expect } from 'vitest';
-import { CriticalSection } from '../test/checker/critical-section.ts';
-import { elapse } from '../test/harness/elapse.ts';
+import { CriticalSection } from '../../test/checker/critical-section.ts';
+import { elapse } from '../../test/harness/elapse.ts';
 import {
   type Endpoint,
   type HeldLock,
@@ -10,8 +10,8 @@ import {
   type LockSession,
   pollMs,
   type WaitOptions,
-} from './lock-client.ts';
-import type { LockObserver, ObservedLock } from './lock-observer.ts';
+} from '../adapters/lock-client.ts';
+import type { LockObserver, ObservedLock } from '../harness/lock-observer.ts';
 
 /*
  * The contract between the server and every lock library. Its checks are functions rather than

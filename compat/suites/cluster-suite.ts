@@ -1,18 +1,18 @@
 import { randomUUID } from 'node:crypto';
 import { setTimeout as delay } from 'node:timers/promises';
 import { afterAll, beforeAll, describe, expect, onTestFinished, test } from 'vitest';
-import { partitionOfSlot, slotOf } from '../src/keyspace/slot.ts';
-import { CriticalSection } from '../test/checker/critical-section.ts';
-import { eventually } from '../test/harness/eventually.ts';
-import { canCutLinks } from '../test/harness/loopback.ts';
-import { type GroupOptions, type NodeFault, NodeGroup } from '../test/harness/node-group.ts';
+import { partitionOfSlot, slotOf } from '../../src/keyspace/slot.ts';
+import { CriticalSection } from '../../test/checker/critical-section.ts';
+import { eventually } from '../../test/harness/eventually.ts';
+import { canCutLinks } from '../../test/harness/loopback.ts';
+import { type GroupOptions, type NodeFault, NodeGroup } from '../../test/harness/node-group.ts';
+import { type LockClient, type LockSession, pollMs } from '../adapters/lock-client.ts';
+import { findToken, openObserver } from '../harness/lock-observer.ts';
+import { targetArgs, targetKind } from '../harness/target.ts';
 import { type ContractCheck, type ContractContext, contractOf } from './contract.ts';
 import { runWithDoctor } from './doctor-check.ts';
 import { survivesFault } from './failover-contract.ts';
-import { type LockClient, type LockSession, pollMs } from './lock-client.ts';
-import { findToken, openObserver } from './lock-observer.ts';
 import { ReleaseCheck } from './lost-releases.ts';
-import { targetArgs, targetKind } from './target.ts';
 
 /*
  * Tests clients against a cluster of three nodes: with the shared contract, while leaders move, and

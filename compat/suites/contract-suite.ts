@@ -1,13 +1,13 @@
 import { readFileSync, writeFileSync } from 'node:fs';
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
-import type { ServerProcess } from '../test/harness/server-process.ts';
-import { listCommands } from './command-listing.ts';
+import type { ServerProcess } from '../../test/harness/server-process.ts';
+import type { LockClient } from '../adapters/lock-client.ts';
+import { listCommands } from '../harness/command-listing.ts';
+import { type LockObserver, openObserver } from '../harness/lock-observer.ts';
+import { startRecordingProxy } from '../harness/recording-proxy.ts';
+import { startTarget, targetKind } from '../harness/target.ts';
 import { type ContractContext, contractOf } from './contract.ts';
 import { runWithDoctor } from './doctor-check.ts';
-import type { LockClient } from './lock-client.ts';
-import { type LockObserver, openObserver } from './lock-observer.ts';
-import { startRecordingProxy } from './recording-proxy.ts';
-import { startTarget, targetKind } from './target.ts';
 
 /**
  * On a busy machine, a library with racing threads may connect twice. Its commands are then

@@ -1,5 +1,5 @@
 import { hostname } from 'node:os';
-import { sha1Hex } from '../test/harness/request.ts';
+import { sha1Hex } from '../../test/harness/request.ts';
 import type { RecordedRequest } from './recording-proxy.ts';
 import type { Request } from './request-reader.ts';
 

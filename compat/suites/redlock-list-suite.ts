@@ -1,14 +1,14 @@
 import { randomUUID } from 'node:crypto';
 import { afterAll, beforeAll, beforeEach, describe, expect, onTestFinished, test } from 'vitest';
-import { NodeGroup } from '../test/harness/node-group.ts';
+import { NodeGroup } from '../../test/harness/node-group.ts';
+import type { Endpoint, HeldLock, LockClient, LockSession } from '../adapters/lock-client.ts';
+import { findToken, type LockObserver, openObserver } from '../harness/lock-observer.ts';
+import { Rivals, rivalTtlMs } from '../harness/rivals.ts';
+import { targetArgs, targetKind } from '../harness/target.ts';
 import { runsAllFaults } from './cluster-suite.ts';
 import { contractOf } from './contract.ts';
 import { type ExaminedCheck, runWithDoctor } from './doctor-check.ts';
-import type { Endpoint, HeldLock, LockClient, LockSession } from './lock-client.ts';
-import { findToken, type LockObserver, openObserver } from './lock-observer.ts';
 import { ReleaseCheck } from './lost-releases.ts';
-import { Rivals, rivalTtlMs } from './rivals.ts';
-import { targetArgs, targetKind } from './target.ts';
 
 /*
  * Tests a Redlock library that is given the address of every node. As with `fencepost dev`, the

@@ -1,8 +1,8 @@
 import { randomUUID } from 'node:crypto';
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
-import type { ServerProcess } from '../test/harness/server-process.ts';
-import type { Endpoint } from './lock-client.ts';
-import { startTarget, targetHasTokens } from './target.ts';
+import type { ServerProcess } from '../../test/harness/server-process.ts';
+import type { Endpoint } from '../adapters/lock-client.ts';
+import { startTarget, targetHasTokens } from '../harness/target.ts';
 
 /*
  * Tests the other features of connection libraries: pipelines, transactions, WATCH, pub/sub,

@@ -1,8 +1,8 @@
 import { expect } from 'vitest';
-import { findingsIn, type ReportedFinding } from '../test/harness/findings.ts';
-import type { HeldLock, LockClient, LockSession } from './lock-client.ts';
-import type { LockObserver } from './lock-observer.ts';
-import { targetKind } from './target.ts';
+import { findingsIn, type ReportedFinding } from '../../test/harness/findings.ts';
+import type { HeldLock, LockClient, LockSession } from '../adapters/lock-client.ts';
+import type { LockObserver } from '../harness/lock-observer.ts';
+import { targetKind } from '../harness/target.ts';
 
 /*
  * Every check of a correct library also tests the doctor, which must raise no false alarm. On a

@@ -1,7 +1,12 @@
 import { spawnSync } from 'node:child_process';
 import { fileURLToPath } from 'node:url';
 import { expect, test } from 'vitest';
-import { findFailure, lacks, type Probe, type Requirement } from '../test/harness/requirements.ts';
+import {
+  findFailure,
+  lacks,
+  type Probe,
+  type Requirement,
+} from '../../test/harness/requirements.ts';
 
 export interface DriverSource {
   /** The language, for messages. */

@@ -1,5 +1,5 @@
-import { messageOf } from '../src/base/errors.ts';
-import type { HeldLock } from './lock-client.ts';
+import { messageOf } from '../../src/base/errors.ts';
+import type { HeldLock } from '../adapters/lock-client.ts';
 
 /*
  * The rule for tests with faults: if a client has waited for the reply to its release, the lock

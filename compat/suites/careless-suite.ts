@@ -1,10 +1,10 @@
 import { afterAll, beforeAll, describe, expect, onTestFinished, test } from 'vitest';
-import type { ReportedFinding } from '../test/harness/findings.ts';
-import { type ServerProcess, startServer } from '../test/harness/server-process.ts';
+import type { ReportedFinding } from '../../test/harness/findings.ts';
+import { type ServerProcess, startServer } from '../../test/harness/server-process.ts';
+import type { HeldLock, LockClient, LockSession } from '../adapters/lock-client.ts';
+import { type LockObserver, type ObservedLock, openObserver } from '../harness/lock-observer.ts';
+import { targetKind } from '../harness/target.ts';
 import { readFindings } from './doctor-check.ts';
-import type { HeldLock, LockClient, LockSession } from './lock-client.ts';
-import { type LockObserver, type ObservedLock, openObserver } from './lock-observer.ts';
-import { targetKind } from './target.ts';
 
 /*
  * Tests the doctor and the guard with lock code that releases a lock without checking its owner.

@@ -1,3 +1,4 @@
+import { findToken } from '../harness/lock-observer.ts';
 import {
   acquireOnce,
   type Endpoint,
@@ -7,7 +8,6 @@ import {
   refusedBy,
   triesWithin,
 } from './lock-client.ts';
-import { findToken } from './lock-observer.ts';
 
 /** The methods that redlock 5 and its fork have in common. */
 interface Redlock {

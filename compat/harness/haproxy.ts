@@ -3,11 +3,11 @@ import { connect } from 'node:net';
 import { join } from 'node:path';
 import { text as readText } from 'node:stream/consumers';
 import { expect } from 'vitest';
-import { Connection } from '../test/harness/connection.ts';
-import { eventually } from '../test/harness/eventually.ts';
-import { reservePorts } from '../test/harness/free-port.ts';
-import type { NodeGroup } from '../test/harness/node-group.ts';
-import { RunningProcess } from '../test/harness/running-process.ts';
+import { Connection } from '../../test/harness/connection.ts';
+import { eventually } from '../../test/harness/eventually.ts';
+import { reservePorts } from '../../test/harness/free-port.ts';
+import type { NodeGroup } from '../../test/harness/node-group.ts';
+import { RunningProcess } from '../../test/harness/running-process.ts';
 
 export interface Balancer {
   readonly port: number;
@@ -47,7 +47,7 @@ export async function startHaproxy(
     `    bind 127.0.0.1:${hostPort}`,
     `    server balancer 127.0.0.1:${port} source 127.0.1.${at + 1}`,
   ]);
-  const text = readFileSync(new URL('../deploy/haproxy.cfg', import.meta.url), 'utf8')
+  const text = readFileSync(new URL('../../deploy/haproxy.cfg', import.meta.url), 'utf8')
     .replace('bind :7379', `bind 127.0.0.1:${port}`)
     .replace('127.0.0.1:7378', `127.0.0.1:${port + 1}`)
     .replace(/balance source.*stick on src/s, balance === undefined ? '$&' : `balance ${balance}`)
