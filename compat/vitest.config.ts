@@ -1,5 +1,5 @@
 import { defineConfig } from 'vitest/config';
-import { leftOutFiles } from '../test/release/nightly-files.ts';
+import { leftOutFiles } from '../test/release/left-out-files.ts';
 
 /*
  * The configuration of `npm run compat`. In addition to the clients that `npm run test:all`
@@ -7,7 +7,7 @@ import { leftOutFiles } from '../test/release/nightly-files.ts';
  */
 
 /** These exceed their library's timeouts if another test uses the cores. */
-const alone = ['compat/java/fair-lock-foreign.ts'];
+const alone = ['compat/java/fair-lock.foreign.test.ts'];
 
 function project(name: string, include: string[], exclude: string[], groupOrder: number) {
   return {
@@ -28,7 +28,7 @@ function project(name: string, include: string[], exclude: string[], groupOrder:
 export default defineConfig({
   test: {
     projects: [
-      project('clients', ['compat/**/*.test.ts', 'compat/**/*-foreign.ts'], alone, 0),
+      project('clients', ['compat/**/*.test.ts'], alone, 0),
       project('alone', alone, [], 1),
     ].map((test) => ({ test })),
   },

@@ -16,7 +16,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        # test/release/levels.test.ts compares this list with the stages of `npm run test:nightly`.
+        # test/release/levels.commit.test.ts compares this list with the stages of `npm run test:nightly`.
         stage:
           - tests
           - node

@@ -2,7 +2,7 @@ import type { LibrarySession } from './library.ts';
 
 /*
  * Versions: go-redis 9 as a Sentinel client. No fixed version is known; the tests use 9.24.1.
- * Shown by: compat/discovery/own-node-foreign.ts
+ * Shown by: compat/discovery/own-node.foreign.test.ts
  * Tested in: test/server/discovery.test.ts
  */
 

@@ -3,7 +3,7 @@ import type { LibrarySession } from './library.ts';
 
 /*
  * Versions: Lettuce as a Sentinel client. No fixed version is known; the tests use 7.9.0.
- * Shown by: compat/discovery/discovery-foreign.ts
+ * Shown by: compat/discovery/discovery.foreign.test.ts
  * Tested in: test/server/discovery.test.ts
  */
 

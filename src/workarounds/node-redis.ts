@@ -5,7 +5,7 @@ import type { LibrarySession, Mute } from './library.ts';
 
 /*
  * Versions: node-redis from 5 as a Sentinel client, and from 6 as a cluster client.
- * Shown by: compat/discovery/discovery-foreign.ts
+ * Shown by: compat/discovery/discovery.foreign.test.ts
  * Tested in: test/server/discovery.test.ts
  */
 

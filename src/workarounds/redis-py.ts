@@ -2,7 +2,7 @@ import type { LibrarySession } from './library.ts';
 
 /*
  * Versions: all of redis-py and its forks, as Sentinel clients. The tests use 8.2.1.
- * Shown by: compat/discovery/discovery-foreign.ts
+ * Shown by: compat/discovery/discovery.foreign.test.ts
  * Tested in: test/commands/server/presentation.test.ts
  */
 

@@ -1,6 +1,6 @@
 /*
  * Versions: rueidislock. No version without this habit is known; the tests use 1.0.80.
- * Shown by: compat/go/go-foreign.ts
+ * Shown by: compat/go/go.foreign.test.ts
  * Tested in: test/commands/keys/strings.test.ts
  */
 

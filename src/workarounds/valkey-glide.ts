@@ -2,7 +2,7 @@ import type { LibrarySession, Mute } from './library.ts';
 
 /*
  * Versions: valkey-glide as a cluster client. No fixed version is known; the tests use 2.5.3.
- * Shown by: compat/discovery/discovery-foreign.ts
+ * Shown by: compat/discovery/discovery.foreign.test.ts
  * Tested in: test/server/discovery.test.ts
  */
 

@@ -93,7 +93,7 @@ async function openFailingWrites(): Promise<RunSeed> {
   };
 }
 
-/** The same groups as in `test/raft/randomized.test.ts`. Each seed uses one of them. */
+/** The same groups as in `test/raft/randomized.nightly.test.ts`. Each seed uses one of them. */
 const groups = [
   { voterCount: 3, learnerCount: 0, spareCount: 0 },
   { voterCount: 5, learnerCount: 0, spareCount: 0 },

@@ -42,7 +42,7 @@ export interface StageOptions {
 const vitest = ['npx', 'vitest', 'run'];
 const compatConfig = '--config=compat/vitest.config.ts';
 /** All projects but `release`. Without a filter, the tests with the tag `nightly` run too. */
-const projects = ['quick', 'long', 'clusters', 'nightly'].map((name) => `--project=${name}`);
+const projects = ['quick', 'commit', 'nightly'].map((name) => `--project=${name}`);
 
 /** The variables of the stage `seeds`. */
 const thorough = (minutes: number): Readonly<Record<string, string>> => ({
@@ -52,16 +52,19 @@ const thorough = (minutes: number): Readonly<Record<string, string>> => ({
 
 /** Tests of the parts that depend most on Node.js: processes, signals, sockets, TLS and modules. */
 const processSample = [
-  'test/cli/quick-start.test.ts',
-  'test/cli/demo/dev.test.ts',
-  'test/client/package.test.ts',
-  'test/http/tls.test.ts',
-  'test/server/tls.test.ts',
-  'test/transport/tls.test.ts',
+  'test/cli/quick-start.commit.test.ts',
+  'test/cli/demo/dev.nightly.test.ts',
+  'test/client/package.nightly.test.ts',
+  'test/http/tls.nightly.test.ts',
+  'test/server/tls.commit.test.ts',
+  'test/transport/tls.commit.test.ts',
 ];
 
 /** These measure how long a failover takes, or depend on a library's timeouts under a high load. */
-const timedClients = ['compat/discovery/discovery-foreign.ts', 'compat/java/fair-lock-foreign.ts'];
+const timedClients = [
+  'compat/discovery/discovery.foreign.test.ts',
+  'compat/java/fair-lock.foreign.test.ts',
+];
 
 /** The supported versions, including the Dockerfile's. */
 export const nodeVersions = ['20.20.2', '22.22.3', '24.16.0', '26.10.0'];
@@ -261,6 +264,6 @@ function testOnNode(folder: string, isFirst: boolean): readonly Step[] {
   const env = { PATH: `${resolve(folder)}${delimiter}${process.env.PATH}` };
   return [
     ...(isFirst ? [{ command: [...run, '--project=quick'], env }] : []),
-    { command: [...run, '--project=long', '--project=nightly', ...processSample], env },
+    { command: [...run, '--project=commit', '--project=nightly', ...processSample], env },
   ];
 }

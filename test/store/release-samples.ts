@@ -18,7 +18,7 @@ import { type Request, Site, type SiteShape, settleMsMax } from './stored-site.t
  * stores data through its port, asks it what it contains, and stops it. This command writes the
  * archives that are missing:
  *
- *   DATA_FOLDER_WRITE=1 npx vitest run test/store/release-data.test.ts -t writes
+ *   DATA_FOLDER_WRITE=1 npx vitest run test/store/release-data.nightly.test.ts -t writes
  */
 
 export interface Sample extends SiteShape {

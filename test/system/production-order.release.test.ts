@@ -208,7 +208,7 @@ async function emptyNode(): Promise<void> {
   await site.on(3, blockWith('systemctl restart', 'recover'));
 }
 
-/** Another archive of the same build. `production.test.ts` starts from a release. */
+/** Another archive of the same build. `production.nightly.test.ts` starts from a release. */
 async function upgrade(): Promise<void> {
   site.writeArchive(`${repositoryFolder()}/.`);
   let output = '';

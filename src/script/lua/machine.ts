@@ -55,7 +55,7 @@ interface StackMark {
 
 /**
  * Limits how deeply closures nest on the JavaScript stack. The stack has 984 KiB by default, and a
- * closure takes up to 200 bytes. The deep nesting tests in limits.test.ts check this.
+ * closure takes up to 200 bytes. The deep nesting tests in limits.commit.test.ts check this.
  */
 const stackUnitsMax = 2_600;
 

@@ -10,7 +10,7 @@ import { OnePartition } from '../one-partition.ts';
 
 /*
  * Tests options from Redis 8.4 and Valkey 9, and Fencepost's limits. For all other string commands,
- * redis-differential.test.ts compares the replies with redis-server 7.0.
+ * redis-differential.commit.test.ts compares the replies with redis-server 7.0.
  */
 const SYNTAX_ERROR = '-ERR syntax error';
 

@@ -8,8 +8,9 @@ import { testLimits } from '../differential.ts';
 import { MemoryHost } from '../memory-host.ts';
 
 /*
- * Compares scripts with those of Redis 8 and Valkey 9; `differential.test.ts` runs Redis 7.0.
- * Each `names-*.txt` is the reply of that server to `LIST_NAMES`, with `EVAL` and `EVAL_RO` alike.
+ * Compares scripts with those of Redis 8 and Valkey 9; `differential.commit.test.ts` runs Redis
+ * 7.0. Each `names-*.txt` is the reply of that server to `LIST_NAMES`, with `EVAL` and `EVAL_RO`
+ * alike.
  */
 
 const LIST_NAMES = `local names = {}

@@ -12,8 +12,8 @@ import { describeEntry, entry, openStore, rowsOf } from './sample-log.ts';
 /*
  * Compares a store with a model during random appends, checkpoints, crashes and restarts. The
  * recovered log must contain at least the turns that were reported as durable, and at most those
- * that were appended. `FENCEPOST_SEED=n npx vitest run test/store/crash.test.ts` repeats a run,
- * `FENCEPOST_ROUNDS=n` makes it longer.
+ * that were appended. `FENCEPOST_SEED=n npx vitest run test/store/crash.commit.test.ts` repeats a
+ * run, `FENCEPOST_ROUNDS=n` makes it longer.
  */
 const seed = seedOf();
 const rounds = Number(process.env.FENCEPOST_ROUNDS ?? 60);

@@ -45,13 +45,13 @@ test("the workflows run on the Dockerfile's version of Node.js, and one job on 2
 });
 
 test('the stage timing finds the tests that bound real durations', () => {
-  expect(findTimedTests()).toContain('test/system/failover.test.ts');
-  expect(findTimedTests()).toContain('test/system/upgrade.test.ts');
-  expect(findTimedTests()).not.toContain('test/release/release.test.ts');
+  expect(findTimedTests()).toContain('test/system/failover.commit.test.ts');
+  expect(findTimedTests()).toContain('test/system/upgrade.nightly.test.ts');
+  expect(findTimedTests()).not.toContain('test/release/release.nightly.test.ts');
 });
 
 test('the stage timing also enforces the bounds of the client libraries', () => {
-  const file = 'compat/discovery/discovery-foreign.ts';
+  const file = 'compat/discovery/discovery.foreign.test.ts';
   const step = stepsOf('timing').find(({ command }) => command.includes(file));
   expect(step?.env).toEqual({ FENCEPOST_REAL_TIME: '1' });
 });

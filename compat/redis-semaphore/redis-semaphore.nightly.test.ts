@@ -33,8 +33,8 @@ const plainMutex: MutexKind = { keyPrefix: 'mutex:', ownerSuffix: '', create: cr
 
 /**
  * A refused `RedlockMultiSemaphore` keeps the permits that a minority has granted, also on Redis
- * (semaphores.test.ts). Rivals can then block each other indefinitely, so an application has to
- * make single attempts, and release after each refusal.
+ * (semaphores.commit.test.ts). Rivals can then block each other indefinitely, so an application has
+ * to make single attempts, and release after each refusal.
  */
 class TidySemaphore extends RedlockMultiSemaphore {
   override async tryAcquire(): Promise<boolean> {

@@ -61,7 +61,7 @@ function describeRails(section: Section): void {
 }
 
 function describeDjango(section: Section): void {
-  // ../python/celery-foreign.ts may be installing the same packages at the same time.
+  // ../python/celery.foreign.test.ts may be installing the same packages at the same time.
   const environment = prepareEnvironment('celery', { protocol: 3, folderName: 'frameworks' });
   if (environment === undefined) return;
   describeSection(section, {

@@ -11,7 +11,7 @@ import { readServerSurface } from './surface/server-surface.ts';
  * Programs that were written for a release must keep working, so no name that a release has offered
  * may disappear. New names don't fail this test. Before a release, add those of its built checkout:
  *
- *     SURFACE_RECORD=. npx vitest run test/surface.test.ts
+ *     SURFACE_RECORD=. npx vitest run test/surface.commit.test.ts
  */
 
 const root = repositoryFolder();

@@ -21,6 +21,14 @@ test('a test needs isolation if any file that it loads starts a process', () => 
 
 test('tests with real servers need isolation, and those in memory do not', () => {
   const found = findTestsThatNeedIsolation();
-  expect(found).toContain('test/http/locks.test.ts');
+  expect(found).toContain('test/http/locks.commit.test.ts');
   expect(found).not.toContain('test/routing/router.test.ts');
+});
+
+test('a file that needs its own process has the suffix of a level', () => {
+  // These two clean up, and let `npm test` take locks on a real server.
+  expect(findTestsThatNeedIsolation().filter((path) => !/\.\w+\.test\.ts$/.test(path))).toEqual([
+    'test/server/lock-inspection.test.ts',
+    'test/server/waiting.test.ts',
+  ]);
 });

@@ -4,7 +4,7 @@ import { buildRelease, lacksRelease } from '../harness/release-build.ts';
 import { Site } from '../harness/site.ts';
 import { changeAndRestart, open, unpack } from '../store/release-checks.ts';
 
-/* The guides' steps for a single server. production.test.ts has those for a cluster. */
+/* The guides' steps for a single server. production.nightly.test.ts has those for a cluster. */
 
 /** 0.5.0, to which the guide downgrades. */
 const release = '19817d46';

@@ -11,7 +11,7 @@ import { append, appended, openStore, rowsOf, summarize } from './sample-log.ts'
 /*
  * Simulates a power loss at every disk and database call while a snapshot is staged and installed.
  * Afterwards, the store must contain either the old or the new state, and always the new one if
- * `install` had resolved. `FENCEPOST_SEED=n npx vitest run test/store/install-crash.test.ts`
+ * `install` had resolved. `FENCEPOST_SEED=n npx vitest run test/store/install-crash.commit.test.ts`
  * repeats a run.
  */
 const seed = seedOf();

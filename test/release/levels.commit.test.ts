@@ -1,8 +1,7 @@
-import { existsSync, readdirSync, readFileSync } from 'node:fs';
+import { readdirSync, readFileSync } from 'node:fs';
 import { relative } from 'node:path';
 import { afterAll, expect, test, vi } from 'vitest';
 import { createVitest, parseCLI, type Vitest } from 'vitest/node';
-import { nightlyFiles } from './nightly-files.ts';
 import { parseOptions } from './options.ts';
 import type { Step } from './stages.ts';
 
@@ -26,7 +25,7 @@ test('the gate alone runs every test file too', async () => {
 });
 
 test('a call with the stage timing runs a timed file only there', async () => {
-  const timed = 'test/system/upgrade.test.ts';
+  const timed = 'test/system/upgrade.nightly.test.ts';
   const steps = stepsOf('tests', 'timing').filter(({ env }) => !env?.FENCEPOST_REAL_TIME);
   expect(await filesMissedBy(steps)).toContain(timed);
   expect(await filesMissedBy(stepsOf('tests'))).not.toContain(timed);
@@ -53,7 +52,9 @@ test('it gives new seeds to every file of the stage tests that takes one', async
 
 test('files are reported if their stage is missing, or filters their tests', async () => {
   expect(await filesMissedBy(stepsOf('tests'))).toContain('test/client/install.release.test.ts');
-  expect(await filesMissedBy(stepsOf('slow'))).toEqual(expect.arrayContaining(nightlyFiles));
+  expect(await filesMissedBy(stepsOf('slow'))).toEqual(
+    testFiles.filter((path) => !path.includes('.release.')),
+  );
   for (const filter of ['--tags-filter=!nightly', '--testNamePattern=lock', '--shard=1/2']) {
     const command = ['npx', 'vitest', 'run', filter];
     expect(await filesMissedBy([{ command }])).toEqual(testFiles);
@@ -66,13 +67,9 @@ test('the nightly workflow has a job for every stage', () => {
   expect(list.match(/\w[\w-]*/g)).toEqual(parseOptions([]).stages.map(({ name }) => name));
 });
 
-test('each file is in one project', async () => {
+test('each file is in one project, so no suffix is mistyped', async () => {
   const files = await filesOf({ command: ['npx', 'vitest', 'run'] });
-  expect(files.sort()).toEqual(testFiles.filter((path) => path.endsWith('.test.ts')).sort());
-});
-
-test('each file in the list of nightly files exists', () => {
-  expect(nightlyFiles.filter((path) => !existsSync(path))).toEqual([]);
+  expect(files.sort()).toEqual(testFiles.filter((path) => !path.includes('.foreign.')).sort());
 });
 
 function stepsOf(...stageNames: readonly string[]): readonly Step[] {

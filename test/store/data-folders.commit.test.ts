@@ -12,7 +12,7 @@ import { temporaryFolder } from './temporary-folder.ts';
  * that they wrote: one with locks, and one with collections. This command adds those of
  * the current version if they are missing:
  *
- *   DATA_FOLDER_WRITE=1 npx vitest run test/store/data-folders.test.ts
+ *   DATA_FOLDER_WRITE=1 npx vitest run test/store/data-folders.commit.test.ts
  */
 const archiveFolder = fileURLToPath(new URL('./data-folders', import.meta.url));
 
