@@ -65,6 +65,7 @@ export default defineConfig({
   test: {
     ...(report !== undefined && { reporters: ['default', 'json'], outputFile: report }),
     sequence: { sequencer: InterleavingSequencer },
+    globalSetup: ['test/harness/fresh-build.ts'],
     projects: [
       { ...level('quick'), ...inSharedWorkers },
       { ...level('commit'), ...inOwnWorkers },

@@ -27,6 +27,7 @@ function project(name: string, include: string[], exclude: string[], groupOrder:
 
 export default defineConfig({
   test: {
+    globalSetup: ['test/harness/fresh-build.ts'],
     projects: [
       project('clients', ['compat/**/*.test.ts'], alone, 0),
       project('alone', alone, [], 1),
