@@ -60,7 +60,7 @@ export class Server implements ServerPort {
   readonly tracking: Tracking;
   readonly config: ServerPort['config'];
   readonly redisVersion: ByteString;
-  readonly clusterEnabled: string;
+  readonly settings: Config;
   readonly users: Users;
   readonly usersFile: UsersFileWatch;
   readonly discovery: Discovery;
@@ -92,7 +92,7 @@ export class Server implements ServerPort {
       processId: randomBytes(9).toString('base64url'),
     });
     this.redisVersion = config.text('redis-version');
-    this.clusterEnabled = config.text('cluster-enabled');
+    this.settings = config;
     config.onChange('durability', () => {
       this.isEphemeral = config.text('durability') === 'ephemeral';
     });

@@ -222,7 +222,7 @@ describe('a node that has closed a connection for lack of a leader', () => {
 
   test('lets every client reconnect if it appears as a standalone server', async () => {
     const node = new Observed();
-    Object.defineProperty(node.server.server, 'clusterEnabled', { value: 'no' });
+    Object.defineProperty(node.server.server, 'settings', { value: { text: () => 'no' } });
     await node.strand(glide);
     expect((await node.greet(glide)).received).toContain('PONG');
   });

@@ -24,8 +24,9 @@ export type RedisMode = 'standalone' | 'cluster' | 'sentinel';
 export function modeOf({ server, caller }: CommandContext): RedisMode {
   if (server.isSentinel === true) return 'sentinel';
   if (caller.usesRedlockPort === true) return 'standalone';
-  if (!clusterOf(server).enabled || server.clusterEnabled === 'no') return 'standalone';
-  if (server.clusterEnabled === 'yes') return 'cluster';
+  const setting = server.settings?.text('cluster-enabled');
+  if (!clusterOf(server).enabled || setting === 'no') return 'standalone';
+  if (setting === 'yes') return 'cluster';
   return stackExchange.findMode(caller.handshake) ?? 'cluster';
 }
 
@@ -35,7 +36,7 @@ export function modeOf({ server, caller }: CommandContext): RedisMode {
  */
 export function helloModeOf(context: SessionContext): RedisMode {
   const mode = modeOf(context);
-  if (mode !== 'cluster' || context.server.clusterEnabled === 'yes') return mode;
+  if (mode !== 'cluster' || context.server.settings?.text('cluster-enabled') === 'yes') return mode;
   return mayRunInfo(context) ? mode : 'standalone';
 }
 
