@@ -42,10 +42,13 @@ test('the browser asks for a password only when a page is opened', async () => {
 });
 
 test('the reply to a wrong password is delayed', async () => {
-  const startMs = performance.now();
-  const refused = await locked.ask('GET', '/v1/locks', basic('default:wrong'));
-  expect(refused).toMatchObject({ status: 401, body: { code: 'WRONGPASS' } });
-  expect(performance.now() - startMs).toBeGreaterThanOrEqual(45);
+  const refused = { status: 401, body: { code: 'WRONGPASS' } };
+  // A first or stalled request is slow without any delay, but the delay also doubles each time.
+  for (let count = 0; count < 4; count += 1) {
+    const startMs = performance.now();
+    expect(await locked.ask('GET', '/v1/locks', basic('default:wrong'))).toMatchObject(refused);
+    expect(performance.now() - startMs).toBeGreaterThanOrEqual(45 * 2 ** count);
+  }
 });
 
 test('a connection that sends many requests at once is closed', async () => {

@@ -18,7 +18,7 @@ afterAll(async () => {
 
 test('KFORCE is logged with the client that sent it', async () => {
   await client.send('CLIENT', 'SETNAME', 'operator');
-  await client.send('KLOCK', 'a', 'me', '1000');
+  await client.send('KLOCK', 'a', 'me', '60000');
   expect(await client.send('KFORCE', 'a', 'stuck')).toBe(1);
   const line = await eventually('the command is logged', 10_000, async () =>
     server.output.split('\n').find((each) => each.includes('KFORCE')),
@@ -30,7 +30,7 @@ test('KFORCE is logged with the client that sent it', async () => {
 
 test('KHISTORY reports Unix times', async () => {
   const startMs = Date.now();
-  await client.send('KLOCK', 'b', 'me', '1000');
+  await client.send('KLOCK', 'b', 'me', '60000');
   const [event] = (await client.send('KHISTORY', 'b')) as unknown[][];
   const timeMs = Number(event?.[event.indexOf('time-ms') + 1]);
   expect(timeMs).toBeGreaterThan(startMs - 1_000);
