@@ -147,16 +147,11 @@ const hmget: Command = {
 
 /** redis.io/commands/hexists */
 const hexists: Command = {
+  ...hget,
   name: 'hexists',
-  arity: 3,
-  flags: ['readonly', 'fast'],
-  keys: ONE_KEY,
   keyUse: 'RO',
-  group: 'hash',
   since: '2.0.0',
   summary: 'Returns 1 if a hash has a field, and otherwise 0.',
-  complexity: 'O(log N), where N is the size of the hash',
-  arguments: [KEY, FIELD],
   runs: 'keys',
   execute: readingField((value) => (value === undefined ? ZERO : ONE)),
 };

@@ -36,16 +36,12 @@ function addMembers(context: KeyContext, key: ByteString, members: readonly Byte
 
 /** redis.io/commands/srem */
 const srem: Command = {
+  ...sadd,
   name: 'srem',
-  arity: -3,
   flags: ['write', 'fast'],
-  keys: ONE_KEY,
   keyUse: 'RW delete',
-  group: 'set',
   since: '1.0.0',
   summary: 'Removes members from a set. Removing the last member releases the lock.',
-  complexity: 'O(log(N)) for each member, where N is the size of the set',
-  arguments: [KEY, MEMBERS],
   runs: 'keys',
   execute: (context, [, key = '', ...members]) => removeMembers(context, key, 'set', members),
 };

@@ -136,15 +136,12 @@ const subscribe: Command = {
 
 /** redis.io/commands/ssubscribe. Redis rejects it in a transaction, but here it works there too. */
 const ssubscribe: Command = {
+  ...subscribe,
   name: 'ssubscribe',
-  arity: -2,
-  flags: ['pubsub', 'noscript', 'loading', 'stale'],
   keys: ALL_KEYS,
   keyUse: 'not_key',
-  group: 'pubsub',
   since: '7.0.0',
   summary: 'Subscribes the connection to one or more shard channels.',
-  complexity: 'O(N), where N is the number of channels',
   arguments: [{ name: 'shardchannel', type: 'string', multiple: true }],
   runs: 'session',
   execute(context, [, ...channels]) {
@@ -160,11 +157,8 @@ const ssubscribe: Command = {
 
 /** redis.io/commands/psubscribe */
 const psubscribe: Command = {
+  ...subscribe,
   name: 'psubscribe',
-  arity: -2,
-  flags: ['pubsub', 'noscript', 'loading', 'stale'],
-  keys: NO_KEYS,
-  group: 'pubsub',
   since: '2.0.0',
   summary: 'Subscribes the connection to all channels that match one or more patterns.',
   complexity: 'O(N), where N is the number of patterns',
@@ -235,15 +229,12 @@ const unsubscribe: Command = {
 
 /** redis.io/commands/sunsubscribe */
 const sunsubscribe: Command = {
+  ...unsubscribe,
   name: 'sunsubscribe',
-  arity: -1,
-  flags: ['pubsub', 'noscript', 'loading', 'stale'],
   keys: ALL_KEYS,
   keyUse: 'not_key',
-  group: 'pubsub',
   since: '7.0.0',
   summary: 'Unsubscribes the connection from the given shard channels, or from all of them.',
-  complexity: 'O(N), where N is the number of channels',
   arguments: [{ name: 'shardchannel', type: 'string', optional: true, multiple: true }],
   runs: 'session',
   execute({ session, server }, [, ...given]) {
@@ -256,11 +247,8 @@ const sunsubscribe: Command = {
 
 /** redis.io/commands/punsubscribe */
 const punsubscribe: Command = {
+  ...unsubscribe,
   name: 'punsubscribe',
-  arity: -1,
-  flags: ['pubsub', 'noscript', 'loading', 'stale'],
-  keys: NO_KEYS,
-  group: 'pubsub',
   since: '2.0.0',
   summary: 'Unsubscribes the connection from the given patterns, or from all patterns.',
   complexity: 'O(N), where N is the number of patterns',

@@ -46,15 +46,11 @@ export const exec: Command = {
 
 /** redis.io/commands/discard */
 export const discard: Command = {
+  ...multi,
   name: 'discard',
-  arity: 1,
-  flags: ['noscript', 'loading', 'stale', 'fast', 'allow_busy'],
-  keys: NO_KEYS,
-  group: 'transactions',
   since: '2.0.0',
   summary: 'Discards the transaction and unwatches all keys.',
   complexity: 'O(N), where N is the number of queued commands',
-  arguments: [],
   runs: 'session',
   execute({ session }) {
     if (session.transaction === undefined) return error('ERR DISCARD without MULTI');

@@ -121,16 +121,10 @@ const expire: Command = {
 
 /** redis.io/commands/pexpire */
 const pexpire: Command = {
+  ...expire,
   name: 'pexpire',
-  arity: -3,
-  flags: ['write', 'fast'],
-  keys: ONE_KEY,
-  keyUse: 'RW update',
-  purpose: 'expire',
-  group: 'generic',
   since: '2.6.0',
   summary: 'Sets the time to live of a key in milliseconds.',
-  complexity: 'O(1)',
   arguments: [KEY, { name: 'milliseconds', type: 'integer' }, EXPIRE_CONDITION],
   runs: 'keys',
   execute: (context, args) =>
@@ -139,16 +133,10 @@ const pexpire: Command = {
 
 /** redis.io/commands/expireat */
 const expireat: Command = {
+  ...expire,
   name: 'expireat',
-  arity: -3,
-  flags: ['write', 'fast'],
-  keys: ONE_KEY,
-  keyUse: 'RW update',
-  purpose: 'expire',
-  group: 'generic',
   since: '1.2.0',
   summary: 'Sets the expiry of a key to a Unix time in seconds.',
-  complexity: 'O(1)',
   arguments: [KEY, { name: 'unix-time-seconds', type: 'unix-time' }, EXPIRE_CONDITION],
   runs: 'keys',
   execute: (context, args) =>
@@ -157,16 +145,10 @@ const expireat: Command = {
 
 /** redis.io/commands/pexpireat */
 const pexpireat: Command = {
+  ...expire,
   name: 'pexpireat',
-  arity: -3,
-  flags: ['write', 'fast'],
-  keys: ONE_KEY,
-  keyUse: 'RW update',
-  purpose: 'expire',
-  group: 'generic',
   since: '2.6.0',
   summary: 'Sets the expiry of a key to a Unix time in milliseconds.',
-  complexity: 'O(1)',
   arguments: [KEY, { name: 'unix-time-milliseconds', type: 'unix-time' }, EXPIRE_CONDITION],
   runs: 'keys',
   execute: (context, args) =>
@@ -273,16 +255,10 @@ const ttl: Command = {
 
 /** redis.io/commands/pttl */
 const pttl: Command = {
+  ...ttl,
   name: 'pttl',
-  arity: 2,
-  flags: ['readonly', 'fast'],
-  keys: ONE_KEY,
-  tips: ['nondeterministic_output'],
-  group: 'generic',
   since: '2.6.0',
   summary: 'Returns the remaining time to live of a key in milliseconds.',
-  complexity: 'O(1)',
-  arguments: [KEY],
   runs: 'keys',
   execute: (context, args) => expiryReply(context, args, (lease) => remainingMs(context, lease)),
 };
@@ -305,15 +281,10 @@ const expiretime: Command = {
 
 /** redis.io/commands/pexpiretime */
 const pexpiretime: Command = {
+  ...expiretime,
   name: 'pexpiretime',
-  arity: 2,
-  flags: ['readonly', 'fast'],
-  keys: ONE_KEY,
-  group: 'generic',
   since: '7.0.0',
   summary: 'Returns the expiry of a key as a Unix time in milliseconds.',
-  complexity: 'O(1)',
-  arguments: [KEY],
   runs: 'keys',
   execute: (context, args) =>
     expiryReply(context, args, (lease) => toUnixMs(context, lease.expiresAtMs)),

@@ -169,17 +169,12 @@ const rename: Command = {
 
 /** redis.io/commands/renamenx */
 const renamenx: Command = {
+  ...rename,
   name: 'renamenx',
-  arity: 3,
   flags: ['write', 'fast'],
-  keys: { first: 1, last: 2, step: 1 },
   keyUse: ['RW access delete', 'OW insert'],
-  purpose: 'edit',
-  group: 'generic',
   since: '1.0.0',
   summary: "Renames a key if the destination doesn't exist.",
-  complexity: 'O(1)',
-  arguments: [KEY, NEW_KEY],
   runs: 'keys',
   execute({ keyspace, db }, [, key = '', newKey = '']) {
     const lease = keyspace.find(db, key);
@@ -447,18 +442,12 @@ const flushall: Command = {
 
 /** redis.io/commands/flushdb */
 const flushdb: Command = {
+  ...flushall,
   name: 'flushdb',
-  arity: -1,
-  flags: ['write'],
-  keys: NO_KEYS,
-  group: 'server',
   since: '1.0.0',
   summary: 'Deletes all keys in the database.',
-  complexity: 'O(N), where N is the number of keys',
-  arguments: [FLUSH_MODE],
   runs: 'every',
   execute: (context, args) => flush(context, args, [context.db]),
-  merge: ([reply = OK]) => reply,
 };
 
 /** ASYNC and SYNC behave identically: the server replies once the keys are deleted. */
@@ -509,17 +498,10 @@ const embstrBytesMax = 44;
 
 /** redis.io/commands/object-freq */
 const objectFreq: Command = {
+  ...objectEncoding,
   name: 'object|freq',
-  arity: 3,
-  flags: ['readonly'],
-  keys: SUBCOMMAND_KEY,
-  keyUse: 'RO',
-  tips: ['nondeterministic_output'],
-  group: 'generic',
   since: '4.0.0',
   summary: 'Returns an error: Fencepost does not track how often keys are used.',
-  complexity: 'O(1)',
-  arguments: [KEY],
   runs: 'keys',
   execute: ({ keyspace, db }, [, , key = '']) =>
     keyspace.inspect(db, key) === undefined ? NULL : FREQUENCY_NOT_TRACKED,
@@ -533,17 +515,10 @@ const FREQUENCY_NOT_TRACKED = error(
 
 /** redis.io/commands/object-idletime */
 const objectIdletime: Command = {
+  ...objectEncoding,
   name: 'object|idletime',
-  arity: 3,
-  flags: ['readonly'],
-  keys: SUBCOMMAND_KEY,
-  keyUse: 'RO',
-  tips: ['nondeterministic_output'],
-  group: 'generic',
   since: '2.2.3',
   summary: 'Returns the number of seconds since a key was last read or written.',
-  complexity: 'O(1)',
-  arguments: [KEY],
   runs: 'keys',
   execute({ keyspace, db }, [, , key = '']) {
     const lease = keyspace.inspect(db, key);
@@ -553,17 +528,10 @@ const objectIdletime: Command = {
 
 /** redis.io/commands/object-refcount */
 const objectRefcount: Command = {
+  ...objectEncoding,
   name: 'object|refcount',
-  arity: 3,
-  flags: ['readonly'],
-  keys: SUBCOMMAND_KEY,
-  keyUse: 'RO',
-  tips: ['nondeterministic_output'],
-  group: 'generic',
   since: '2.2.3',
   summary: 'Returns 1, because values are never shared between keys.',
-  complexity: 'O(1)',
-  arguments: [KEY],
   runs: 'keys',
   execute: ({ keyspace, db }, [, , key = '']) =>
     keyspace.inspect(db, key) === undefined ? NULL : ONE,

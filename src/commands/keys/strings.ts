@@ -187,16 +187,10 @@ const setex: Command = {
 
 /** redis.io/commands/psetex */
 const psetex: Command = {
+  ...setex,
   name: 'psetex',
-  arity: 4,
-  flags: ['write', 'denyoom'],
-  keys: ONE_KEY,
-  keyUse: 'OW update',
-  purpose: 'store',
-  group: 'string',
   since: '2.6.0',
   summary: 'Sets the value of a key, and its time to live in milliseconds.',
-  complexity: 'O(1)',
   arguments: [KEY, { name: 'milliseconds', type: 'integer' }, VALUE],
   runs: 'keys',
   execute: (context, args) =>
@@ -362,19 +356,13 @@ const mset: Command = {
 
 /** redis.io/commands/msetnx */
 const msetnx: KeyCommand = {
+  ...mset,
   name: 'msetnx',
-  arity: -3,
-  flags: ['write', 'denyoom'],
   namesOwner: 'always',
-  keys: { first: 1, last: -1, step: 2 },
   keyUse: 'OW insert',
   tips: ['request_policy:multi_shard', 'response_policy:agg_min'],
-  purpose: 'store',
-  group: 'string',
   since: '1.0.1',
   summary: 'Sets the values of one or more keys if none of the keys exists.',
-  complexity: 'O(N), where N is the number of keys',
-  arguments: [KEYS_AND_VALUES],
   runs: 'keys',
   execute(context, args) {
     const { keyspace, db, meter } = context;
@@ -393,18 +381,14 @@ const msetnx: KeyCommand = {
 
 /** redis.io/commands/msetex */
 const msetex: KeyCommand = {
+  ...mset,
   name: 'msetex',
   arity: -4,
   flags: ['write', 'denyoom', 'movablekeys'],
   namesOwner: ['NX'],
   keys: { first: 0, last: 0, step: 0, countAt: 1, countedStep: 2 },
-  keyUse: 'OW update',
-  tips: ['request_policy:multi_shard', 'response_policy:all_succeeded'],
-  purpose: 'store',
-  group: 'string',
   since: '8.4.0',
   summary: 'Sets several keys and their expiry. With NX, it sets them only if none of them exists.',
-  complexity: 'O(N), where N is the number of keys',
   arguments: [
     { name: 'numkeys', type: 'integer' },
     KEYS_AND_VALUES,
@@ -556,15 +540,11 @@ const incr: Command = {
 
 /** redis.io/commands/incrby */
 const incrby: Command = {
+  ...incr,
   name: 'incrby',
   arity: 3,
-  flags: ['write', 'denyoom', 'fast'],
-  keys: ONE_KEY,
-  purpose: 'count',
-  group: 'string',
   since: '1.0.0',
   summary: 'Increments the integer value of a key by a number.',
-  complexity: 'O(1)',
   arguments: [KEY, { name: 'increment', type: 'integer' }],
   runs: 'keys',
   execute(context, [, key = '', amount = '']) {
@@ -575,31 +555,20 @@ const incrby: Command = {
 
 /** redis.io/commands/decr */
 const decr: Command = {
+  ...incr,
   name: 'decr',
-  arity: 2,
-  flags: ['write', 'denyoom', 'fast'],
-  keys: ONE_KEY,
-  purpose: 'count',
-  group: 'string',
   since: '1.0.0',
   summary: 'Decrements the integer value of a key by one.',
-  complexity: 'O(1)',
-  arguments: [KEY],
   runs: 'keys',
   execute: (context, [, key = '']) => increment(context, key, -1),
 };
 
 /** redis.io/commands/decrby */
 const decrby: Command = {
+  ...incrby,
   name: 'decrby',
-  arity: 3,
-  flags: ['write', 'denyoom', 'fast'],
-  keys: ONE_KEY,
-  purpose: 'count',
-  group: 'string',
   since: '1.0.0',
   summary: 'Decrements the integer value of a key by a number.',
-  complexity: 'O(1)',
   arguments: [KEY, { name: 'decrement', type: 'integer' }],
   runs: 'keys',
   execute(context, [, key = '', amount = '']) {
@@ -626,15 +595,10 @@ function increment({ keyspace, db }: KeyContext, key: ByteString, added: number 
 
 /** redis.io/commands/incrbyfloat */
 const incrbyfloat: Command = {
+  ...incrby,
   name: 'incrbyfloat',
-  arity: 3,
-  flags: ['write', 'denyoom', 'fast'],
-  keys: ONE_KEY,
-  purpose: 'count',
-  group: 'string',
   since: '2.6.0',
   summary: 'Increments the floating-point value of a key by a number.',
-  complexity: 'O(1)',
   arguments: [KEY, { name: 'increment', type: 'double' }],
   runs: 'keys',
   execute({ keyspace, db, meter }, [, key = '', amount = '']) {

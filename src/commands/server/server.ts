@@ -195,15 +195,12 @@ const configGet: Command = {
 
 /** redis.io/commands/config-set */
 const configSet: Command = {
+  ...configGet,
   name: 'config|set',
   arity: -4,
-  flags: ADMIN_FLAGS,
-  keys: NO_KEYS,
   tips: ['request_policy:all_nodes', 'response_policy:all_succeeded'],
-  group: 'server',
   since: '2.0.0',
   summary: 'Changes settings until the server restarts. If one is invalid, none is changed.',
-  complexity: 'O(N), where N is the number of settings',
   arguments: [
     {
       name: 'data',
@@ -264,15 +261,11 @@ const configResetstat: Command = {
 
 /** redis.io/commands/config-rewrite */
 const configRewrite: Command = {
+  ...configResetstat,
   name: 'config|rewrite',
-  arity: 2,
-  flags: ADMIN_FLAGS,
-  keys: NO_KEYS,
-  group: 'server',
   since: '2.8.0',
   summary: 'Writes the settings changed by CONFIG SET to the configuration file.',
   complexity: 'O(N), where N is the length of the file',
-  arguments: [],
   runs: 'session',
   execute: ({ server }) => server.config.rewrite() ?? OK,
 };
@@ -349,16 +342,12 @@ const slowlogLen: Command = {
 
 /** redis.io/commands/slowlog-reset */
 const slowlogReset: Command = {
+  ...slowlogLen,
   name: 'slowlog|reset',
-  arity: 2,
-  flags: SLOWLOG_FLAGS,
-  keys: NO_KEYS,
   tips: ['request_policy:all_nodes', 'response_policy:all_succeeded'],
-  group: 'server',
   since: '2.2.12',
   summary: 'Clears the slow log.',
   complexity: 'O(N), where N is the number of entries',
-  arguments: [],
   runs: 'session',
   needsOnlyCaller: true,
   execute: ({ server }) => {
