@@ -58,13 +58,13 @@ test('the proxy forwards bytes in both directions, in order', async () => {
 });
 
 test('a slow link delays bytes in both directions without reordering them', async () => {
-  proxy.setSlowness({ delayMs: 30, jitterMs: 20 });
+  proxy.setSlowness({ delayMs: 500, jitterMs: 20 });
   const startedAtMs = monotonicMs();
   const back = answer(6);
   client.write('abc');
   client.write('def');
   expect(await back).toBe('abcdef');
-  expect(monotonicMs() - startedAtMs).toBeGreaterThanOrEqual(60);
+  expect(monotonicMs() - startedAtMs).toBeGreaterThanOrEqual(990);
 });
 
 test.each([

@@ -4,6 +4,7 @@ import { afterAll, beforeAll, beforeEach, expect, test } from 'vitest';
 import { limits } from '../../src/base/limits.ts';
 import { Connection } from '../harness/connection.ts';
 import { eventually } from '../harness/eventually.ts';
+import { expectRealTimeBelow } from '../harness/real-time.ts';
 import { requestOf } from '../harness/request.ts';
 import { type ServerProcess, startServer } from '../harness/server-process.ts';
 
@@ -112,9 +113,11 @@ test('a BLPOP with many keys delays no slow requests of other clients', async ()
 /** Less than the ten seconds that the server gives clients which don't read their replies. */
 const stopMsMax = 9_000;
 
-test('a server with waiting clients stops without delay', { timeout: stopMsMax }, async () => {
+test('a server with waiting clients stops without delay', async () => {
   const socket = await waitAs('last');
   const closed = once(socket, 'close');
+  const startMs = performance.now();
   expect(await server.stop()).toMatchObject({ code: 0 });
   await closed;
+  expectRealTimeBelow(performance.now() - startMs, stopMsMax);
 });
