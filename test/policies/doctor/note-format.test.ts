@@ -1,13 +1,13 @@
 import assert from 'node:assert';
 import { readFileSync } from 'node:fs';
 import { describe, expect, onTestFinished, test, vi } from 'vitest';
-import { createKdoctor } from '../../../src/policies/doctor/kdoctor.ts';
 import { decodeNote, encodeNote } from '../../../src/policies/doctor/note.ts';
+import { allCommands } from '../../../src/policies/hooks.ts';
 import { bulk } from '../../../src/resp/reply.ts';
 import { shownReply } from '../../harness/small-client.ts';
 import { Clinic } from './clinic.ts';
 
-const kdoctor = createKdoctor(() => undefined);
+const kdoctor = allCommands.find(({ name }) => name === 'kdoctor');
 
 test('a note about a blocked change has the fields that nodes of 0.4.0 expect', () => {
   const subject = { db: 0, key: 'job', client: { host: '127.0.0.1', user: 'default', name: '' } };
@@ -19,7 +19,7 @@ test('a note about a blocked change has the fields that nodes of 0.4.0 expect', 
 describe('a late DEL, for which the note, the part and the group of 0.4.0 are recorded', () => {
   const old = JSON.parse(readFileSync(new URL('finding-of-0.4.0.json', import.meta.url), 'utf8'));
 
-  assert(kdoctor.runs === 'every');
+  assert(kdoctor?.runs === 'every');
   const command = kdoctor;
 
   /** Returns what this release sends to its peers after the same requests. */

@@ -408,7 +408,7 @@ test.each([
 });
 
 test('the design and the code have the same rows', () => {
-  const read = (path: string) => readFileSync(new URL(`../../${path}`, import.meta.url), 'utf8');
+  const read = (path: string) => readFileSync(new URL(`../../../${path}`, import.meta.url), 'utf8');
   const table = read('docs/design/forwarding.md').matchAll(/ (?:applies|dropped) \| `(\w+)` \|$/gm);
   expect([...table].map(([, name]) => name)).toEqual(Object.keys(rows));
   const code = read('src/policies/late/lateness.ts') + read('src/policies/late/recent-writes.ts');
