@@ -118,7 +118,7 @@ test('the signal aborts after maxHoldMs, and the lock expires', { tags: 'nightly
 });
 
 test('the signal aborts if another client releases the lock by force', async () => {
-  const lock = await client.acquire(key, { ttlMs: 900 });
+  const lock = await client.acquire(key, { ttlMs: 6_000 });
   expect(await other.force(key, 'a test')).toBe(true);
   expect(await lossOf(lock)).toMatchObject({ lockName: key, reason: 'forced' });
   expect(await other.force(key)).toBe(false);
@@ -159,10 +159,10 @@ test('shared locks and limits allow several holders', async () => {
 
 test('several locks are acquired, extended and released in one step', async () => {
   const names = [`${key}:a`, `${key}:b`];
-  const single = await other.acquire(names, { ttlMs: 600 });
+  const single = await other.acquire(names, { ttlMs: 6_000 });
   const failure = await client.acquire(names, { ttlMs: 600 }).catch((error) => error);
   expect(failure.holder).toMatchObject({ name: names[0], owner: single.owner });
-  const waiting = client.acquire([`${key}:b`, `${key}:c`], { ttlMs: 600, waitMs: 10_000 });
+  const waiting = client.acquire([`${key}:b`, `${key}:c`], { ttlMs: 6_000, waitMs: 10_000 });
   await expect.poll(async () => (await client.get(`${key}:b`))?.waiters).toBe(1);
   expect(await client.get(`${key}:c`)).toBeNull();
   expect(await single.release()).toBe(true);
@@ -218,7 +218,6 @@ test('elect leads until it is lost, and then runs for election again', {
 test('elect and observe end when the client is closed', async () => {
   const losses: unknown[] = [];
   const election = client.elect(key, {
-    ttlMs: 600,
     onElected: () => client.close(),
     onLost: (reason) => losses.push(reason),
   });
