@@ -355,8 +355,8 @@ export class Partition {
    * followed this leader.
    *
    * @param disk while it is `busy`, a turn with effects stays open. If it is `behind`, the turn
-   * waits   only for the previous entry's commit, which the followers can achieve without this
-   * disk.
+   *   waits only for the previous entry's commit, which the followers can achieve without this
+   *   disk.
    */
   endTurn(disk: 'free' | 'busy' | 'behind' = 'free'): void {
     const isEarly = this.#repliesEarly();

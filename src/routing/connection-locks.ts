@@ -8,8 +8,7 @@ import { type AppliedEffect, isKeyEffect, leaseAfter } from '../keyspace/effect.
 import { isCancellable, isSessionId, requestIdOf } from '../keyspace/grant.ts';
 import type { OwnedHold } from '../keyspace/hold.ts';
 import { changedHolders, findHold } from '../keyspace/holders.ts';
-import type { Lease } from '../keyspace/lease.ts';
-import { NEVER } from '../keyspace/lease.ts';
+import { type Lease, NEVER } from '../keyspace/lease.ts';
 import type { WaitClock } from '../partition/log-clock.ts';
 import { ownError, type Reply } from '../resp/reply.ts';
 import type { Turn } from '../scheduler/turn.ts';

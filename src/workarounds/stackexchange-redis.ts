@@ -7,8 +7,9 @@ import { needsMasterList } from './redis-py.ts';
 /*
  * Versions: all of StackExchange.Redis, 1 to 3. Only 2.8.58, 2.9.11 and 2.9.17 need staged roles.
  * Shown by: compat/dotnet/describe-dotnet.ts,
- * compat/stackexchange-redis/cluster-wire.nightly.test.ts Tested in:
- * test/commands/server/presentation.test.ts,   test/workarounds/stackexchange-redis.test.ts
+ *   compat/stackexchange-redis/cluster-wire.nightly.test.ts
+ * Tested in: test/commands/server/presentation.test.ts,
+ *   test/workarounds/stackexchange-redis.test.ts
  *
  * The library asks a server which kind it is. If it finds a cluster, it refuses databases and
  * commands with keys in several slots, and bypasses the address that it was given. So nodes
