@@ -5,7 +5,7 @@ const libraries = readdirSync('src/workarounds').filter((name) => name !== 'libr
 
 test.each(libraries)('%s names its versions, and tests that exist', (name) => {
   const text = readFileSync(`src/workarounds/${name}`, 'utf8');
-  expect(text).toMatch(/Versions: .*\d.*\n \* Shown by: compat\/.*\n \* Tested in: test\//);
+  expect(text).toMatch(/Versions: .*\d.*\n \* Shown by: compat\/(.*\n){1,2} \* Tested in: test\//);
   const paths = text.match(/\b(compat|test)\/\S+\.ts/g);
   expect(paths?.filter((path) => !existsSync(path))).toEqual([]);
 });
