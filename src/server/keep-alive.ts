@@ -30,7 +30,7 @@ interface Outage {
   /** The number of retransmissions or window probes without an answer. */
   attemptCount: number;
   /** Whether one of them was sent after the time that an outage may last. */
-  wasTriedLate: boolean;
+  wasTriedOverdue: boolean;
 }
 
 /**
@@ -152,16 +152,16 @@ export class KeepAlive {
     const nowMs = this.#options.monotonicMs();
     const { outage } = watch;
     if (outage === undefined || attemptCount < outage.attemptCount) {
-      const started = { sinceMs: nowMs, checkedAtMs: nowMs, attemptCount, wasTriedLate: false };
+      const started = { sinceMs: nowMs, checkedAtMs: nowMs, attemptCount, wasTriedOverdue: false };
       watch.outage = attemptCount === 0 ? undefined : started;
       return false;
     }
-    // A late attempt counts from the check after it was seen, so that its answer has had time.
+    // Such an attempt counts from the check after it was seen, so that its answer has had time.
     const isDead =
-      outage.wasTriedLate && nowMs - outage.sinceMs >= this.#seconds * 1000 + probingMs;
-    const isLate = outage.checkedAtMs - outage.sinceMs >= outageMsMax;
+      outage.wasTriedOverdue && nowMs - outage.sinceMs >= this.#seconds * 1000 + probingMs;
+    const isOverdue = outage.checkedAtMs - outage.sinceMs >= outageMsMax;
     const hasTried = attemptCount > outage.attemptCount && attemptCount >= attemptCountMin;
-    outage.wasTriedLate ||= isLate && hasTried;
+    outage.wasTriedOverdue ||= isOverdue && hasTried;
     outage.attemptCount = attemptCount;
     outage.checkedAtMs = nowMs;
     return isDead;

@@ -332,7 +332,7 @@ export class IncomingLinks {
   }
 
   sweep(nowMs: number, mayTimeOut: boolean): void {
-    if (mayTimeOut) this.#endLateHandshakes(nowMs);
+    if (mayTimeOut) this.#endOverdueHandshakes(nowMs);
     for (const link of this.#established.values()) link.sweep(nowMs, mayTimeOut);
   }
 
@@ -350,7 +350,7 @@ export class IncomingLinks {
     for (const link of this.#established.values()) link.end('this node is stopping');
   }
 
-  #endLateHandshakes(nowMs: number): void {
+  #endOverdueHandshakes(nowMs: number): void {
     this.#deadline.maybeReset(nowMs);
     const { ms } = this.#deadline;
     const late = [...this.#pendingHandshakes].filter((link) => nowMs - link.startedAtMs > ms);
