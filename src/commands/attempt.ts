@@ -28,7 +28,7 @@ export class Attempt {
   /** @returns the position of the run's first effect among those of the turn */
   begin(): number {
     const { keyspace, server } = this.#context;
-    this.#savepoint = keyspace.savepoint();
+    this.#savepoint = keyspace.savepoint(this.#savepoint);
     this.#hitCount = keyspace.counts.hitCount;
     this.#missCount = keyspace.counts.missCount;
     this.#refusalCount = keyspace.history.counts.refusalCount;

@@ -1,4 +1,4 @@
-import { assert } from '../base/errors.ts';
+import { AssertionError, assert } from '../base/errors.ts';
 import type { CommandTable, PartitionCommand } from '../commands/command.ts';
 import { bytesOfWork, type Ticket, type Work } from '../commands/connection/work.ts';
 import type { FailedCall } from '../commands/context.ts';
@@ -125,8 +125,8 @@ export class Request implements Waiter {
   }
 
   get work(): Work {
-    assert(this.#work !== undefined, 'only requests with work join a chain');
-    return this.#work;
+    if (this.#work !== undefined) return this.#work;
+    throw new AssertionError('only requests with work join a chain');
   }
 
   /** The node that the client is connected to. */
