@@ -21,7 +21,7 @@ interface Times {
 function start() {
   const network = { delayMicrosMax: 300, lossOneIn: 0, duplicateOneIn: 0, holdBackOneIn: 0 };
   let nowMs = 0;
-  const partition = { leaders: 1 };
+  const partition = { leaders: 1, term: 1 };
   const profile = { tickMs: 50, drift: 0, network };
   const checker = new LateChecker({ profile, nowMicros: () => 1_000 * nowMs });
   const send = (times: Times, own: Partial<LateWrite> = {}, connection: object = {}) => {
@@ -50,7 +50,12 @@ function start() {
         const change = token === 'removed' ? { kind: 'delete', key } : { kind: 'put', lease };
         const mark = { kind: 'put', lease: { key: `${markPrefix}${write.id}` } };
         // The cast is safe: the checker reads only these fields.
-        checker.committed([change, mark] as AppliedEffect[], 1_000 * atMs, partition);
+        checker.committed(
+          [change, mark] as AppliedEffect[],
+          1_000 * atMs,
+          partition,
+          partition.term,
+        );
       },
       reply(atMs: number, reply: Reply = LATE): void {
         nowMs = atMs;
@@ -202,6 +207,14 @@ describe('LateChecker with locks', () => {
     meanwhile('enter', 2);
     delayed('unlock').reply(6_000);
     expect(() => delayed('unlock').run(6_000, 'removed')).toThrow('a newer token');
+  });
+
+  test('accepts a second late unlock from the leader that has only committed the first', () => {
+    const { checker, partition, delayed, alsoDelayed } = holdAndPause('enter');
+    alsoDelayed('unlock').run(6_000);
+    partition.term += 1;
+    delayed('unlock').run(6_000, 'removed');
+    expect(checker.unlockCount).toBe(2);
   });
 
   test('negative control: a second late unlock may get LATE, but not run', () => {

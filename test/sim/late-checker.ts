@@ -55,7 +55,9 @@ interface Run {
   /** Its position among all writes. */
   readonly position: number;
   readonly atMicros: number;
-  /** How many leaders the partition had had by then. */
+  /** The term of the leader that ran it. A later leader may have committed it. */
+  readonly term: number;
+  /** How many leaders the partition had had by its commit. */
   readonly leaderCount: number;
   /** The key's token after the write; undefined if the write has removed the key. */
   readonly token: number | undefined;
@@ -148,6 +150,7 @@ export class LateChecker {
     effects: readonly AppliedEffect[],
     ranAtMicros: number,
     partition: PartitionCounts,
+    term: number,
   ): void {
     for (const effect of effects) {
       if (effect.kind === 'delete') this.#tokens.delete(effect.key);
@@ -156,13 +159,13 @@ export class LateChecker {
       this.#partition = partition;
       this.#tokens.set(key, token);
       if (key === counterKey) {
-        this.#ran(Number(value) - this.#count, ranAtMicros);
+        this.#ran(Number(value) - this.#count, ranAtMicros, term);
         this.#count = Number(value);
         continue;
       }
       const text = key.startsWith(markPrefix) ? key : stringsOf(effect.lease).join(' ');
       // A collection still shows the earlier writes of its other elements.
-      for (const id of idsIn(text)) if (!this.#get(id).run) this.#ran(id, ranAtMicros);
+      for (const id of idsIn(text)) if (!this.#get(id).run) this.#ran(id, ranAtMicros, term);
     }
   }
 
@@ -216,7 +219,7 @@ export class LateChecker {
     return history;
   }
 
-  #ran(id: number, atMicros: number): void {
+  #ran(id: number, atMicros: number, term: number): void {
     const sent = this.#get(id);
     const { write, journey } = sent;
     const [key = ''] = targetOf(write);
@@ -226,6 +229,7 @@ export class LateChecker {
       sent,
       position: this.#runCount,
       atMicros,
+      term,
       leaderCount: this.#partition.leaders,
       token: this.#tokens.get(key),
       lateness: this.#findLateness(sent, atMicros),
@@ -352,10 +356,10 @@ function checkApplied(run: Run, history: readonly Run[], sincePosition: number):
   const grant = history.find(({ token }) => token === history.at(-1)?.token);
   if (grant && isNewer(grant)) forbid(newer, 'a late unlock never applies to a newer token');
   // Only the leader that has run an unlock knows that it was late.
-  const first = rivals.find(({ sent, lateness, leaderCount, atMicros, position }) => {
+  const first = rivals.find(({ sent, lateness, term, atMicros, position }) => {
     if (position < sincePosition) return false;
     const isLateUnlock = sent.write.kind === 'unlock' && lateness !== undefined;
-    return isLateUnlock && leaderCount === run.leaderCount && atMicros > journey.arrivesAtMicros;
+    return isLateUnlock && term === run.term && atMicros > journey.arrivesAtMicros;
   });
   forbid(first, 'only one late unlock counts');
 }

@@ -305,7 +305,8 @@ export class World {
         this.#trace?.committed(partition, entry, effects);
         this.#checkDoctor(partition, entry, effects);
         const group = this.groups[partition];
-        if (group) this.late.committed(effects, group.appendedAtMicros(entry), group.counts);
+        if (group)
+          this.late.committed(effects, group.appendedAtMicros(entry), group.counts, entry.term);
         this.tokens.committed({ partition, term: entry.term }, effects);
       };
       return new GroupChecker({
