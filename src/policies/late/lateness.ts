@@ -1,5 +1,5 @@
 import type { ByteString } from '../../base/byte-string.ts';
-import { commandsOf, type Work } from '../../commands/connection/work.ts';
+import type { Work } from '../../commands/connection/work.ts';
 import { NOTHING_WRITTEN } from '../../commands/context.ts';
 import { isAcquired } from '../../keyspace/grant.ts';
 import { findHold } from '../../keyspace/holders.ts';
@@ -90,12 +90,7 @@ export function noteRun(
   const index = openIndexOf(context);
   request.delay.ranIndex = index;
   if (context.keyspace.effectCount === firstEffect) return;
-  writes.noteRun({
-    firstEffect,
-    index,
-    commands: commandsOf(request.work),
-    late: findLate(request),
-  });
+  writes.noteRun({ firstEffect, index, work: request.work, late: findLate(request) });
 }
 
 /** A client that still waits in `BLPOP` or `KLOCK … WAIT` wants to follow the writes of others. */

@@ -2,6 +2,7 @@ import type { ByteString } from '../../base/byte-string.ts';
 import { IndexTable } from '../../base/index-table.ts';
 import { limits } from '../../base/limits.ts';
 import { timing } from '../../base/timing.ts';
+import { commandsOf, type Work } from '../../commands/connection/work.ts';
 import { findChangedElements } from '../../keyspace/collections/changed-elements.ts';
 import { collectionOf } from '../../keyspace/collections/packed.ts';
 import type { AppliedEffect } from '../../keyspace/effect.ts';
@@ -17,7 +18,7 @@ interface Run {
   readonly firstEffect: number;
   /** The index of the entry that gets its effects. */
   readonly index: number;
-  readonly commands: readonly { readonly args: readonly ByteString[] }[];
+  readonly work: Work;
   /** Undefined unless the request is late. */
   readonly late: Late | undefined;
 }
@@ -329,7 +330,7 @@ function overtakesNoOther(late: Late | undefined, changes: readonly KeyChange[])
 }
 
 /** Returns the elements that a request has written; none if the key is a string. */
-function writtenElements(change: KeyChange, { commands }: Run): readonly Part[] {
+function writtenElements(change: KeyChange, { work }: Run): readonly Part[] {
   const { before, after, elements } = change;
   if (!hasElements(before) && !hasElements(after)) return [];
   if (elements !== undefined) return [...elements.before, ...elements.after];
@@ -338,7 +339,7 @@ function writtenElements(change: KeyChange, { commands }: Run): readonly Part[] 
   // reader, whereas a bare PEXPIRE renews all. A collection that was replaced has a new token.
   if (before.token !== after.token) return [ALL];
   const members = collectionOf(after);
-  const named = commands.flatMap(({ args }) => args.filter((arg) => members.find(arg)));
+  const named = commandsOf(work).flatMap(({ args }) => args.filter((arg) => members.find(arg)));
   return named.length > 0 ? named : [ALL];
 }
 
