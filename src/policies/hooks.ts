@@ -125,7 +125,7 @@ export class Policies implements CommandHooks {
     context: PolicyContext,
     request: FinishedRequest,
     reply: Reply,
-    effectCount: number,
+    firstEffect: number,
   ): void {
     const { work, command } = request;
     if (!('caller' in work)) return;
@@ -133,7 +133,10 @@ export class Policies implements CommandHooks {
     const report = isPlain
       ? this.#detector.check(
           context,
-          { commandName: command.name, args: work.args, reply, effectCount },
+          command.name,
+          work.args,
+          reply,
+          firstEffect,
           this.doctor.copies,
         )
       : undefined;

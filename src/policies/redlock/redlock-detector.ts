@@ -15,14 +15,6 @@ import { isHeldBy, mayBeUnique } from './levels.ts';
 import { findTally } from './vote-record.ts';
 import { hasVote } from './votes.ts';
 
-interface FinishedCommand {
-  readonly commandName: ByteString;
-  readonly args: readonly ByteString[];
-  readonly reply: Reply;
-  /** The number of effects in this turn before the command ran. */
-  readonly effectCount: number;
-}
-
 /** A request that found its lock held by its own owner. */
 interface Repeat {
   readonly owner: ByteString;
@@ -48,15 +40,17 @@ export class RedlockDetector {
   /** Called after each command. Returns the lock and the problem, if there is one. */
   check(
     context: PolicyContext,
-    command: FinishedCommand,
+    commandName: ByteString,
+    args: readonly ByteString[],
+    reply: Reply,
+    firstEffect: number,
     copies: Copies,
   ): RedlockReport | undefined {
     const { keyspace, caller, db, nodeId, server } = context;
-    const { commandName, args, reply, effectCount } = command;
     const keyAt = keyPositions.get(commandName);
     if (keyAt === undefined) return undefined;
-    const isRefused = keyspace.effectCount === effectCount;
-    if (isRefused ? !mayBeRefusal(reply) : !mayBeRepeat(context, effectCount)) return undefined;
+    const isRefused = keyspace.effectCount === firstEffect;
+    if (isRefused ? !mayBeRefusal(reply) : !mayBeRepeat(context, firstEffect)) return undefined;
     const key = args[keyAt] ?? '';
     const lease = keyspace.peek(db, key) ?? findSelected(context, key, copies);
     if (lease === undefined) return undefined;
