@@ -1,13 +1,17 @@
 import fs from 'node:fs';
 import { join } from 'node:path';
+import { gunzipSync, gzipSync } from 'node:zlib';
 import { expect, onTestFinished, test } from 'vitest';
 import { Connection } from '../../harness/connection.ts';
 import { NodeGroup } from '../../harness/node-group.ts';
 import { runMain } from '../../harness/run-main.ts';
 import { startServer } from '../../harness/server-process.ts';
+import { temporaryFolder } from '../../store/temporary-folder.ts';
 
 const names = Array.from({ length: 40 }, (_, at) => `lock:${at}`);
 const owner = 'x'.repeat(20_000);
+/** With `DATA_FOLDER_WRITE=1`, the first test writes this sample if it is missing. */
+const sample = new URL('./survivors-0.7.0.backup.gz', import.meta.url);
 
 test('a running or stopped survivor provides every lock that it has stored', {
   tags: 'nightly',
@@ -29,10 +33,19 @@ test('a running or stopped survivor provides every lock that it has stored', {
   expect(stdout).toMatch(/, used\n.* are missing/);
   expect(stderr.match(/no data from .*ECONNREFUSED/g)).toHaveLength(2);
   await expectLocks(file, token);
+  if (process.env.DATA_FOLDER_WRITE === '1' && !fs.existsSync(sample)) {
+    fs.writeFileSync(sample, gzipSync(fs.readFileSync(file)));
+  }
   await group.end(3, 'SIGKILL');
   expect(await backUp('--from-survivors')).toMatchObject({ code: 69 });
   await runMain(['backup', `${file}-2`, '--from-folder', group.place(3).folder]);
   await expectLocks(`${file}-2`, token);
+});
+
+test('this build restores the backup in format 2 that 0.7.0 has written', async () => {
+  const file = `${temporaryFolder()}.backup`;
+  fs.writeFileSync(file, gunzipSync(fs.readFileSync(sample)), { mode: 0o600 });
+  await expectLocks(file, names.length + 1);
 });
 
 async function expectLocks(file: string, token: number) {
