@@ -5,12 +5,17 @@
 #   sudo sh install.sh [--no-start | --check]
 set -efu
 umask 022
+unset NODE_OPTIONS
 cd "$(dirname "$0")"
-# Sets id, address, files, has_cluster, http (this node's HTTP port) and others (those of the others).
+# Sets id, address, version, archives, files, has_cluster, http (this node's HTTP port) and others
+# (those of the others).
 . ./node.env
 
 etc=/etc/fencepost
 variables=/etc/fencepost.env
+# Holds the unpacked Linux archives. /opt/fencepost is a link to one of them, or to npm's folder.
+releases=/opt/fencepost-releases
+command_link=/usr/local/bin/fencepost
 member_file=/var/lib/fencepost-machine/member
 # Exists from a change until the restart, so that a second run completes an interrupted one.
 # Contains the HTTP port of the running process.
@@ -20,7 +25,10 @@ override='To install anyway, which can stop all locking, first run "sudo systemc
 main() {
   case $* in '' | --no-start | --check) ;; *) fail 'use --no-start, --check or no option' ;; esac
   check_machine
+  if uses_npm; then check_npm; else unpack; fi
+  check_address
   check_edits
+  previous=$(current_program)
   if [ "$*" != --no-start ] && is_running; then check_running_node; fi
   [ "$*" != --check ] || return 0
   old_port=$(grep -s . $outdated || installed_port)
@@ -47,16 +55,48 @@ main() {
     rm -f $outdated
   fi
   wait_until_ready
+  remove_old_releases
 }
 
 check_machine() {
   [ "$(id -u)" = 0 ] || fail 'run the installer with sudo'
-  for tool in /usr/bin/node npm curl systemctl; do
-    command -v $tool > /dev/null || fail "$tool is missing; install it first"
-  done
-  /usr/bin/node -e 'process.exit(+(parseInt(process.versions.node) < 20))' ||
-    fail '/usr/bin/node is too old; install Node.js 20 or newer'
-  bound=$(/usr/bin/node -e 'const server = net.createServer().listen(0, process.argv[1], () => {
+  need curl systemctl
+  [ -L /opt/fencepost ] || [ ! -e /opt/fencepost ] || fail 'move /opt/fencepost aside first'
+}
+
+check_npm() {
+  archive=fencepost.tgz node=/usr/bin/node
+  command -v npm > /dev/null &&
+    $node -e 'process.exit(+(parseInt(process.versions.node) < 20))' 2> /dev/null ||
+    fail "the npm archive needs npm, and Node.js 20 or newer at $node." \
+      "Install them, or $(archive_advice)."
+}
+
+# Tries the new program before anything depends on it.
+unpack() {
+  archive=fencepost-linux-$(architecture).tar.gz program=/opt/fencepost
+  case " $archives " in
+    *" $archive "*) ;;
+    *) fail "no archive is for this machine's processor; $(archive_advice)" ;;
+  esac
+  if ! has_program; then
+    need tar gzip
+    mkdir -p $releases
+    program=$(mktemp -d "$releases/$version-XXXXXX")
+    trap discard_unused_program EXIT
+    trap 'exit 1' HUP INT TERM
+    tar -xzof "$archive" -C "$program" --strip-components 1 && is_complete "$program" ||
+      fail "can't unpack $archive; check the workstation's archive, and the free space here"
+    chmod -R u=rwX,go=rX "$program"
+  fi
+  actual=$("$program/bin/fencepost" --version) ||
+    fail "the program doesn't run on this machine; see docs/install.md for what it needs"
+  [ "$actual" = "$version" ] || fail "the archive contains version $actual; $(archive_advice)"
+  node=$program/runtime/node
+}
+
+check_address() {
+  bound=$("$node" -e 'const server = net.createServer().listen(0, process.argv[1], () => {
     console.log(server.address().address); server.close(); })' "$address" 2> /dev/null) ||
     fail "this machine doesn't have the address $address." \
       'Use the right machine, or run "fencepost cluster setup" with the right addresses.'
@@ -65,7 +105,6 @@ check_machine() {
   old_id=$(variable NODE_ID)
   [ "${old_id:-$id}" = "$id" ] ||
     fail "this machine is node $old_id; to reuse it, see docs/operate/cluster.md#remove-a-node"
-  [ -L /opt/fencepost ] || [ ! -e /opt/fencepost ] || fail 'move /opt/fencepost aside first'
 }
 
 # A file that was edited on this machine may be newer than the workstation's.
@@ -128,16 +167,41 @@ reason_to_stay() {
 
 install_program() {
   say 'installing the program'
-  npm install --global --offline --loglevel=error ./fencepost.tgz > /dev/null
-  ln -sfn "$(npm root --global)/fencepost" /opt/fencepost
+  if uses_npm; then
+    # npm refuses to replace a command that it didn't install.
+    [ "$(readlink $command_link)" != /opt/fencepost/bin/fencepost ] || rm $command_link
+    npm install --global --offline --loglevel=error ./fencepost.tgz > /dev/null
+    program=$(npm root --global)/fencepost
+  fi
+  sync
+  ln -sfn "$program" /opt/fencepost
   cp /opt/fencepost/deploy/fencepost.service /etc/systemd/system/
   systemctl daemon-reload
   sync
-  sha256sum fencepost.tgz > /opt/fencepost/archive.sha256
+  sha256sum < "$archive" > /opt/fencepost/archive.sha256
+}
+
+discard_unused_program() {
+  [ "$program" -ef /opt/fencepost ] || rm -rf "$program"
+  rmdir $releases 2> /dev/null || true
+}
+
+# The previous release stays, because a job of "fencepost run" may still use it.
+remove_old_releases() {
+  [ -d $releases ] && [ "$previous" != "$(current_program)" ] || return 0
+  for name in $(ls $releases | grep -Ex '[0-9.]+-[[:alnum:]]{6}'); do
+    [ "$releases/$name" -ef /opt/fencepost ] || [ "$releases/$name" -ef "$previous" ] ||
+      rm -rf "${releases:?}/$name"
+  done
 }
 
 install_files() {
   id fencepost > /dev/null 2>&1 || useradd --system -U --shell /usr/sbin/nologin fencepost
+  # A script of the operator stays.
+  if ! uses_npm && { [ -L $command_link ] || [ ! -e $command_link ]; }; then
+    mkdir -p ${command_link%/*}
+    ln -sfn /opt/fencepost/bin/fencepost $command_link
+  fi
   mkdir -p $etc
   for file in $files; do
     sum=$(checksum "$file")
@@ -199,6 +263,11 @@ get() {
   get_at "$1" || [ "$old" = "$1" ] || get_at "$old" || true
 }
 
+archive_advice() {
+  echo "put fencepost-$version-linux-$(architecture).tar.gz into the workstation's folder," \
+    'and run "fencepost cluster setup" again'
+}
+
 installed_port() {
   grep -asi '^[[:space:]]*http-port' $etc/fencepost.conf | tail -n 1 | tr -cd 0-9
 }
@@ -210,7 +279,12 @@ fetch() { curl --silent --insecure --globoff --noproxy '*' --max-time 3 "$1"; }
 is_ready() { [ "$(get "$1/readyz")" = ok ]; }
 is_any_other_ready() { for other in $others; do is_ready "$other" && return; done; false; }
 is_running() { systemctl is-active --quiet fencepost; }
-has_program() { sha256sum -c /opt/fencepost/archive.sha256 > /dev/null 2>&1; }
+has_program() { sha256sum < "$archive" | cmp -s - /opt/fencepost/archive.sha256; }
+current_program() { readlink /opt/fencepost || true; }
+is_complete() { (cd "$1" && sha256sum -c SHA256SUMS > /dev/null); }
+uses_npm() { [ "$archives" = fencepost.tgz ]; }
+architecture() { uname -m | sed 's/x86_64/x64/; s/aarch64/arm64/'; }
+need() { for tool; do command -v "$tool" > /dev/null || fail "$tool is missing; install it first"; done; }
 mark_outdated() { mkdir -p $etc; echo "$old_port" > $outdated; }
 problem_in() { printf '%s\n' "$1" | sed -n 's/^\[-\][a-z]* failed: //p' | head -n 1; }
 variable() { grep -s "^FENCEPOST_$1=" $variables | tail -n 1 | cut -d = -f 2 | tr -d "\"'"; }

@@ -61,7 +61,10 @@ restore() {
 }
 
 restore_to() {
-  /usr/bin/node /opt/fencepost/bin/fencepost.js restore restore.backup --node-id "$id" \
+  program=/opt/fencepost/bin/fencepost
+  # The npm archive has no launcher.
+  [ -e $program ] || program="/usr/bin/node $program.js"
+  $program restore restore.backup --node-id "$id" \
     --config /etc/fencepost/fencepost.conf ${aclfile:+--aclfile "$aclfile"} \
     ${tokens_above:+--tokens-above "$tokens_above"} --data "$@"
 }

@@ -28,6 +28,20 @@ jobs:
       - run: npm ci
       - run: npm pack
       - run: npm run pack:client
+      # Later versions need libatomic, which minimal systems lack.
+      - name: Build the Linux archives with the newest official Node.js 24
+        shell: bash
+        run: |
+          from=https://nodejs.org/dist/latest-v24.x
+          cd "$RUNNER_TEMP"
+          curl -fsSLO "$from/SHASUMS256.txt"
+          for architecture in x64 arm64; do
+            file=$(grep -o "node-v.*-linux-$architecture.tar.xz$" SHASUMS256.txt)
+            curl -fsSLO "$from/$file"
+            sha256sum --check --ignore-missing SHASUMS256.txt
+            (cd "$GITHUB_WORKSPACE" && npm run package -- --node "$RUNNER_TEMP/$file")
+          done
+      - run: tar -xzf fencepost-*-x64.tar.gz -C "$RUNNER_TEMP" && "$RUNNER_TEMP"/fencepost-*-x64/bin/fencepost demo
       - run: docker build -t "fencepost:${GITHUB_REF_NAME#v}" -f deploy/Dockerfile .
       - run: docker run --rm "fencepost:${GITHUB_REF_NAME#v}" --version
       - run: docker save -o "fencepost-image-${GITHUB_REF_NAME#v}.tar" "fencepost:${GITHUB_REF_NAME#v}"
@@ -36,5 +50,7 @@ jobs:
           name: fencepost-${{ github.ref_name }}
           path: |
             fencepost-*.tgz
+            fencepost-*.tar.gz
+            SHA256SUMS
             fencepost-image-*.tar
           if-no-files-found: error

@@ -115,7 +115,7 @@ export function usableHeapBytes(
  * Makes V8 collect garbage once the heap has grown by half. On a machine with much memory, it would
  * wait until the heap is four times as large as its live objects.
  *
- * V8 ignores a size for the young generation once it runs, so the files in `deploy` pass
+ * V8 ignores a size for the young generation once it runs, so the launcher and `deploy` pass
  * `--max-semi-space-size` to Node.js. `process.execve` could add that flag here, but it closes
  * inherited files, such as a secret that is passed as `/dev/fd/3`.
  */

@@ -100,6 +100,7 @@ function serverFields(sources: InfoSources, mode: RedisMode): Fields {
     redis_version: config.text('redis-version'),
     redis_mode: mode,
     fencepost_version: fencepostVersion,
+    nodejs_version: process.versions.node,
     os: `${type()} ${release()} ${arch()}`,
     arch_bits: 64,
     process_id: process.pid,

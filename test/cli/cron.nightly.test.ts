@@ -8,6 +8,7 @@ import { afterAll, beforeAll, expect, test } from 'vitest';
 import { setUp } from '../../src/cli/setup/setup.ts';
 import { fencepostVersion } from '../../src/telemetry/version.ts';
 import { findFreePort } from '../harness/free-port.ts';
+import { writeLinkedProgram } from '../harness/linux-archive.ts';
 import { type ServerProcess, startServer } from '../harness/server-process.ts';
 
 /*
@@ -32,7 +33,7 @@ interface Outcome {
 
 beforeAll(async () => {
   for (const path of [workstation, join(folder, 'bin'), ...homes]) fs.mkdirSync(path);
-  fs.symlinkSync(join(root, 'bin/fencepost.js'), join(folder, 'bin/fencepost'));
+  fs.symlinkSync(writeLinkedProgram(join(folder, 'program')), join(folder, 'bin/fencepost'));
   tlsPort = await findFreePort();
   fs.writeFileSync(join(workstation, `fencepost-${fencepostVersion}.tgz`), '');
   await setUp(workstation, ['127.0.0.1'], { prefix: 'app:' });

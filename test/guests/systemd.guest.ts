@@ -1,7 +1,8 @@
 import { join } from 'node:path';
 import { expect, onTestFinished, test } from 'vitest';
-import { protocolVersions } from '../../src/base/versions.ts';
-import { blocksOf, blockWith, printedCommands } from '../harness/manual.ts';
+import { buildArchive, linuxArchive } from '../harness/linux-archive.ts';
+import { blocksOf, blockWith, oldBlocksOf, printedCommands } from '../harness/manual.ts';
+import { repositoryFolder } from '../harness/product.ts';
 import { buildRelease, lastRelease } from '../harness/release-build.ts';
 import { Guest } from './guest.ts';
 import { paths, shell } from './host.ts';
@@ -9,23 +10,31 @@ import { Workers } from './workers.ts';
 
 /*
  * Follows docs/operate/production.md, and the guides that continue with its cluster. The host is
- * the workstation. On the machines, the reader is an ordinary user with sudo.
+ * the workstation. On the machines, the reader is an ordinary user with sudo. They have
+ * Node.js only while they run the last release.
  */
 
 const first = new Guest({ number: 1 });
 const second = new Guest({ number: 2 });
 const third = new Guest({ number: 3 });
 const machines = [first, second, third];
+const removeNode = 'rm /usr/bin/{node,npm,npx}; mv /opt/node /opt/unused; ! command -v node';
+const restoreNode = 'mv /opt/unused /opt/node; ln -s /opt/node/bin/{node,npm,npx} /usr/bin';
 const workstation = join(paths.run, 'workstation');
 
 test('the workstation has the command, and reaches three machines', async () => {
   await shell(`mkdir -p workstation/bin
-    cp ${paths.archive} workstation
     for tool in ssh scp; do
       printf '#!/bin/sh\\nexec %s -F ${paths.sshConfig} -o User=ops "$@"' "$(command -v $tool)" |
         install /dev/stdin workstation/bin/$tool
     done`);
-  await onWorkstation(blockWith('fencepost --version'));
+  await buildArchive(workstation);
+  await onWorkstation(
+    blocksOf(2, '../install')
+      .join('')
+      .replaceAll('sudo ', '')
+      .replaceAll(/ \/(opt|usr\/local)/g, ` ${workstation}`),
+  );
   for (const machine of machines) await prepare(machine);
 });
 
@@ -154,26 +163,72 @@ test('eight commands replace two lost machines, and grant no held lock early', a
   console.log({ commandCount, marginMs, jobCount: workers.jobCount });
 });
 
-test('a lock survives the upgrade from the last release', async () => {
+test('a cluster of the last release moves to the Linux archive, under load', async () => {
   await startLastRelease();
-  const files = () => on(machines, 'cat /opt/fencepost/dist/*/*.js | cksum');
-  const oldFiles = await files();
-  const token = await acquire('upgrade');
-  await onWorkstation(blocksOf(2, 'upgrade').join(''));
-  for (const step of [3, 4]) await onWorkstation(blocksOf(step, 'upgrade').join(''));
-  expect(await files()).not.toContain(oldFiles[0]);
-  await expect
-    .poll(() => onWorkstation(blocksOf(5, 'upgrade').join('')))
-    .toContain(`cluster_protocol_version:${protocolVersions.current}`);
-  await expectKept('upgrade', token);
+  const before = await runtimes();
+  expect(before).toEqual(machines.map(() => '/opt/node/bin/node\n'));
+  await upgrade('from-npm');
 });
+
+test('a node goes back to the last release', async () => {
+  await onWorkstation(`scp fencepost-*.tgz ${third.address}:`);
+  await on([third], blocksOf('Back to', 'upgrade').join(''));
+  await waitForCluster();
+  expect(await on([third], 'fencepost --version')).toEqual(['0.6.0\n']);
+  expect((await runtimes())[2]).toBe('/opt/node/bin/node\n');
+  await onWorkstation(installerOf(3));
+});
+
+test('another archive replaces that one without Node.js, under load', async () => {
+  for (const machine of machines) await machine.run(removeNode);
+  await onWorkstation(`zcat ${linuxArchive} | gzip -1 > other; mv other ${linuxArchive}`);
+  await upgrade('from-archive');
+});
+
+test('cron runs a job on only one of the machines', async () => {
+  const steps = (...numbers: number[]) => numbers.flatMap((step) => blocksOf(step, '../use/cron'));
+  const [createJob, line = ''] = steps(3);
+  const crontab = `${line.trim().replace('0 6', '* *')}; echo $? >> "$HOME/codes"\n`;
+  for (const machine of machines) {
+    await onWorkstation(`scp ca.crt app.password ${machine.address}:`);
+    expect(await on([machine], steps(2).join('') + createJob)).toEqual(['it works\n']);
+    await machine.run('mkdir /crontabs; cat > /crontabs/ops', { input: crontab });
+  }
+  await on(machines, 'sudo systemd-run busybox crond -f -c /crontabs');
+  const codes = async () => (await on(machines, 'head -n 1 codes')).sort();
+  await expect.poll(codes).toEqual(['0\n', '75\n', '75\n']);
+  expect((await on(machines, 'cat invoices.log || true')).join('')).toBe('invoices sent\n');
+});
+
+async function upgrade(lock: string): Promise<void> {
+  const before = await runtimes();
+  const token = await acquire(lock);
+  const workers = startWorkers();
+  for (const step of [2, 3, 4, 5]) {
+    await onWorkstation(blocksOf(step, 'upgrade').join(''));
+    await workers.untilUsed();
+  }
+  for (const runtime of await runtimes()) {
+    expect(runtime).toMatch(/^\/opt\/fencepost-releases\/.*\/runtime\/node\n$/);
+    expect(before).not.toContain(runtime);
+  }
+  await expectKept(lock, token);
+  expect(workers.problems).toEqual([]);
+  expect(workers.errorCount).toBe(0);
+  console.log({ jobCount: workers.jobCount });
+}
+
+function runtimes(): Promise<string[]> {
+  return on(machines, 'sudo readlink /proc/$(systemctl show -P MainPID fencepost)/exe');
+}
 
 async function prepare(machine: Guest): Promise<void> {
   await machine.boot();
   await machine.run(`useradd --create-home --shell /bin/bash --password '*' ops
     cp -r .ssh ~ops
     chown -R ops ~ops
-    echo 'ops ALL=(ALL) NOPASSWD: ALL' > /etc/sudoers.d/ops`);
+    echo 'ops ALL=(ALL) NOPASSWD: ALL' > /etc/sudoers.d/ops
+    ${removeNode}`);
 }
 
 function startWorkers(): Workers {
@@ -235,24 +290,22 @@ async function expectRestored(name: string, oldToken: number): Promise<void> {
   expect(Number(/"token"\n.* (\d+)/.exec(lock)?.[1])).toBeGreaterThan(oldToken);
 }
 
-async function eraseData(guests: readonly Guest[]): Promise<void> {
-  await on(guests, 'sudo systemctl stop fencepost; sudo rm -r /var/lib/fencepost');
-}
-
-/** Replaces the installed code, and creates a cluster without an installer or Redlock port. */
+/** Erases the machines and the folder, and follows the last release's production guide. */
 async function startLastRelease(): Promise<void> {
   const release = await buildRelease(lastRelease);
-  await eraseData(machines);
-  await onWorkstation('sed -i /^redlock-port/d fencepost/fencepost.conf');
+  await shell(`tar -xf ${paths.archive}
+    rm -r package/{bin,dist,deploy}
+    cp -r ${release}/{bin,dist,package.json} package
+    git -C ${repositoryFolder()} archive ${lastRelease} deploy | tar -x -C package
+    find workstation -mindepth 1 -maxdepth 1 ! -name bin ! -name '*-linux-*' -exec rm -r {} +`);
   for (const machine of machines) {
-    await machine.run(`rm -r /opt/fencepost/{bin,dist,archive.sha256} /etc/fencepost/.installed
-      sed -i /^redlock-port/d /etc/fencepost/fencepost.conf`);
-    for (const name of ['bin', 'dist']) {
-      await machine.copy(join(release, name), { to: '/opt/fencepost/' });
-    }
+    await machine.run(`systemctl disable --now fencepost
+      rm -r /{etc,opt,var/lib,usr/local/bin}/fencepost* ~ops/node-*
+      ${restoreNode}`);
   }
-  await on(machines, 'sudo systemctl enable --now fencepost');
-  await waitForPorts();
-  await onWorkstation(blockWith('cluster init'));
+  for (const step of ['1. ', '2. ', '3. ']) {
+    const block = oldBlocksOf(step, 'production').join('');
+    await onWorkstation(block.replace(/^fencepost /gm, 'node ../package/bin/fencepost.js '));
+  }
   await waitForCluster();
 }

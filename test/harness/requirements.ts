@@ -55,6 +55,7 @@ const probedByChecks = [
   'mounts',
   'namespaces',
   'nestjs',
+  'official-node',
   'php',
   'postgresql',
   'python',

@@ -5,7 +5,7 @@ find_machine() {
   MACHINE=$(realpath -qe "$SITE/hosts/$1") || { echo "$1: no route to host" >&2; exit 255; }
 }
 
-relocate() { sed -E -e "s#/(etc|opt|var)/#$MACHINE&#g; s#/usr/bin/node#$NODE#g" "$@"; }
+relocate() { sed -E -e "s#/(etc|opt|var|usr/local/bin)\b#$MACHINE&#g; s#/usr/bin/node#$NODE#g" "$@"; }
 
 stop() {
   [ ! -e "$MACHINE/pid" ] || kill "-$1" "$(cat "$MACHINE/pid")" || true
@@ -68,6 +68,10 @@ case $tool in
       kill*) stop KILL ;;
     esac ;;
   journalctl) tail "$MACHINE/log" ;;
-  sudo) [ "$1" != -u ] || shift 2; exec "$@" ;;
+  sudo)
+    # The workstation is the real machine.
+    [ -n "$MACHINE" ] || exit 0
+    [ "$1" != -u ] || shift 2
+    exec "$@" ;;
   id) echo 0 ;;
 esac

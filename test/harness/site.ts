@@ -3,8 +3,8 @@ import fs from 'node:fs';
 import { tmpdir } from 'node:os';
 import { delimiter, join } from 'node:path';
 import { promisify } from 'node:util';
-import { fencepostVersion } from '../../src/telemetry/version.ts';
 import { reservePorts } from './free-port.ts';
+import { writeLinkedArchive } from './linux-archive.ts';
 import { printedCommands } from './manual.ts';
 import { fencepostCommand, productEnvironment, repositoryFolder } from './product.ts';
 
@@ -39,9 +39,9 @@ export class Site {
     for (const number of [1, 2, 3]) this.addMachine(number);
   }
 
-  /** The archive only names a build. */
+  /** The Linux archive only links to a build. */
   writeArchive(build: string): void {
-    this.write(`fencepost-${fencepostVersion}.tgz`, build);
+    writeLinkedArchive(this.workstation, { build });
   }
 
   addressOf(number: number): string {
@@ -55,12 +55,14 @@ export class Site {
   }
 
   here(text: string): string {
-    return text.replace(/\b10\.0\.0\.(\d+)/g, (_, number) => this.addressOf(Number(number)));
+    return text
+      .replaceAll('linux-x64', `linux-${process.arch}`)
+      .replace(/\b10\.0\.0\.(\d+)/g, (_, number) => this.addressOf(Number(number)));
   }
 
   addMachine(number: number): void {
     const machine = fs.mkdtempSync(join(this.#root, 'machine-'));
-    for (const path of ['etc/systemd/system', 'home', 'opt', 'var/lib']) {
+    for (const path of ['etc/systemd/system', 'home', 'opt', 'usr/local/bin', 'var/lib']) {
       fs.mkdirSync(join(machine, path), { recursive: true });
     }
     fs.symlinkSync(machine, this.pathOn(number));

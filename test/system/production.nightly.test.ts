@@ -14,12 +14,16 @@ const slow = { timeout: 600_000 };
 const setup = blocksOf('Change the cluster').join('');
 const untilOk = 'fencepost cluster status --wait';
 const loadUsers = () => oldBlocksOf('Change the users', 'users').join('');
-const downgrade = blocksOf('Back to', 'upgrade').join('');
+const backToLast = blocksOf('Back to', 'upgrade').join('');
+const downgrade = backToLast.replace('0.6.0', '0.5.0');
 const addSetting = `echo 'maxclients 999' >> fencepost/fencepost.conf; ${setup}`;
 
 /** Returns the process ID, the program and the installed files of node 1. */
 function stateOf(site: Site): Promise<string> {
-  return site.on(1, 'cat ../pid; readlink /opt/fencepost/bin; find /etc/ -type f | xargs cksum');
+  return site.on(
+    1,
+    'cat ../pid; readlink /opt/fencepost /opt/fencepost/bin; find /etc/ -type f | xargs cksum',
+  );
 }
 
 async function expectRefusal(site: Site, run: () => Promise<string>, text: string): Promise<void> {
@@ -153,20 +157,24 @@ test.skipIf(!isLinux || lacksRelease('19817d46'))(
 
     site.writeArchive(repositoryFolder());
     const step = (name: number | string) => site.paste(blocksOf(name, 'upgrade').join(''));
-    for (const name of [1, 'A cluster that was set up by hand', 2]) await step(name);
+    await site.paste(blockWith('ACL LIST', '../reference/old-upgrades'));
+    for (const name of [1, 2]) await step(name);
     await expectRefusal(site, () => step(3), 'cluster-secret differs');
     site.write('fencepost/cluster-secret', `${secret}\n`);
     await site.on(3, 'systemctl stop');
     await expectRefusal(site, () => step(3), 'is unreachable or not ready');
     await site.on(3, 'systemctl start');
     await site.asAdmin(untilOk);
-    await site.paste('scp fencepost-0.6.0.tgz 10.0.0.1:');
+    await site.paste('scp fencepost-*.tar.gz 10.0.0.1:');
     await site.on(1, blocksOf('Without the installer', 'upgrade').join(''));
     await expectOldNodes(site, 2);
     await site.on(1, downgrade);
     await expectOldNodes(site, 3);
     for (const name of [3, 4]) await step(name);
-    await expect.poll(() => step(5)).toContain(`protocol_version:${protocolVersions.current}`);
+    expect(await step(5)).toContain('matches this folder');
+    await expect
+      .poll(() => site.asAdmin('fencepost call INFO'))
+      .toContain(`protocol_version:${protocolVersions.current}`);
     await site.install(blockWith('--renew', 'tls'));
     await site.asAdmin(loadUsers());
     expect(await site.asAdmin(snapshot)).toBe(before);
@@ -175,7 +183,7 @@ test.skipIf(!isLinux || lacksRelease('19817d46'))(
 );
 
 test.skipIf(!isLinux || lacksRelease('c1d39984'))(
-  'the folder of 0.6.0 takes a new version and a new password at once',
+  'the folder of 0.6.0 takes a new version and a new password at once, and the nodes can go back',
   slow,
   async () => {
     const site = await Site.create();
@@ -199,12 +207,18 @@ test.skipIf(!isLinux || lacksRelease('c1d39984'))(
     expect(await site.install(setup)).toContain("change user 'app': done");
     expect(await findDifferences(site)).toEqual([]);
     expect(await hold()).toBe(token);
+    for (const id of [1, 2, 3]) {
+      await site.paste(`scp fencepost-0.6.0.tgz 10.0.0.${id}:`);
+      await site.on(id, backToLast);
+      await expectOldNodes(site, id, / 0\.6\.0$/gm);
+    }
+    expect(await hold()).toBe(token);
   },
 );
 
-async function expectOldNodes(site: Site, count: number): Promise<void> {
+async function expectOldNodes(site: Site, count: number, version = / 0\.5\.0$/gm): Promise<void> {
   await site.asAdmin(untilOk);
-  const oldNodes = async () => (await site.asAdmin(untilOk)).match(/ 0\.5\.0$/gm);
+  const oldNodes = async () => (await site.asAdmin(untilOk)).match(version);
   await expect.poll(oldNodes).toHaveLength(count);
 }
 

@@ -6,17 +6,17 @@ import { changeAndRestart, open, unpack } from '../store/release-checks.ts';
 
 /* The guides' steps for a single server. production.nightly.test.ts has those for a cluster. */
 
-/** 0.5.0, to which the guide downgrades. */
-const release = '19817d46';
+/** 0.6.0, to which the guide downgrades. */
+const release = 'c1d39984';
 const slow = { timeout: 600_000 };
 const cannotRun = process.platform !== 'linux' || lacksRelease(release);
 
-test.skipIf(cannotRun)('0.5.0 opens a folder of this version', slow, async () => {
+test.skipIf(cannotRun)('0.6.0 opens a folder of this version', slow, async () => {
   const sample = {
     release,
     nodeCount: 1,
     partitionCount: 4,
-    signal: 'SIGKILL',
+    signal: 'SIGTERM',
   } as const;
   const stored = await unpack(sample);
   await open(stored);
@@ -29,8 +29,8 @@ test.skipIf(cannotRun)('0.5.0 opens a folder of this version', slow, async () =>
 test.skipIf(cannotRun)('a single server is restored, downgraded and upgraded', slow, async () => {
   const site = await Site.create();
   onTestFinished(() => site.remove());
-  site.write('fencepost-0.5.0.tgz', await buildRelease(release));
-  await site.paste('scp fencepost-*.tgz 10.0.0.1:');
+  site.write('fencepost-0.6.0.tgz', await buildRelease(release));
+  await site.paste('scp fencepost-*gz 10.0.0.1:');
   const paste = (heading: string, page: string) =>
     site.on(1, blocksOf(heading, page).join('').replace('--wait 30s', '--wait 1s'));
   const run = (command: string) => site.on(1, `FENCEPOST_HOST=10.0.0.1 fencepost ${command}`);
@@ -38,7 +38,7 @@ test.skipIf(cannotRun)('a single server is restored, downgraded and upgraded', s
     expect.poll(() => run('call INFO')).toContain(`fencepost_version:${version}`);
   await site.on(1, 'echo FENCEPOST_HOST=10.0.0.1 > /etc/fencepost.env');
   await paste('As a systemd service', 'deploy');
-  await expectVersion('0.6.0');
+  await expectVersion('0.7.0');
   await run('call KLOCK kept me 3600000');
   await run('backup locks.backup');
   await run('call DEL kept');
@@ -49,9 +49,9 @@ test.skipIf(cannotRun)('a single server is restored, downgraded and upgraded', s
   const state = () => Promise.all(['call ACL LIST', 'call KEXTEND kept me 3600000'].map(run));
   const before = await state();
   await paste('Back to', 'upgrade');
-  await expectVersion('0.5.0');
+  await expectVersion('0.6.0');
   expect(await state()).toEqual(before);
   await paste('Without the installer', 'upgrade');
-  await expectVersion('0.6.0');
+  await expectVersion('0.7.0');
   expect(await state()).toEqual(before);
 });

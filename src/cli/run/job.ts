@@ -141,7 +141,7 @@ export class Job {
     const jobs = `${process.env[jobVariable] ?? ''} ${this.#id}`.trim();
     const marker = openMarker(this.#id);
     const own = { [jobVariable]: jobs, [markerVariable]: marker?.at.toString() };
-    const env = { ...process.env, ...variables, ...own };
+    const env = { ...callerEnvironment(), ...variables, ...own };
     try {
       const stdio = stdioOf(this.#descriptors, marker);
       this.#child = spawn(file, args, { stdio, detached: this.#isGroup, env });
@@ -188,6 +188,18 @@ const guardRetryMs = 1_000;
 /** As in a shell. */
 export function exitCodeOfSignal(signal: NodeJS.Signals): number {
   return 128 + constants.signals[signal];
+}
+
+/** Returns the environment that `bin/launcher.sh` has saved, or else that of this process. */
+function callerEnvironment(): NodeJS.ProcessEnv {
+  const partAt = (at: number): string | undefined => process.env[`_FENCEPOST_ENVIRONMENT_${at}`];
+  let saved = '';
+  for (let at = 0; partAt(at) !== undefined; at += 1) saved += partAt(at);
+  if (saved === '') return process.env;
+  const text = Buffer.from(saved, 'base64').toString();
+  return Object.fromEntries(
+    Array.from(text.matchAll(/([^=\0]+)=([^\0]*)/g), ([, name, value]) => [name, value]),
+  );
 }
 
 /**

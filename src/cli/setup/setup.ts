@@ -1,4 +1,5 @@
 import { lostMajorityAdvice, writeError } from '../exit-codes.ts';
+import { chooseArchives } from './archives.ts';
 import { createAuthority, updateCertificate } from './certificates.ts';
 import { type Draft, withDraft } from './draft.ts';
 import { addToHistory, formerMembers, hasHistory, readHistory } from './history.ts';
@@ -79,10 +80,12 @@ async function update(
   const former = formerMembers(readHistory(draft), members);
   removeRestoreJob(draft);
   writeClientSettings(draft, members, config);
-  writeInstallers(draft, { members, files, httpPort: config.number('http-port') });
+  const archives = chooseArchives(draft);
+  writeInstallers(draft, { members, files, archives, httpPort: config.number('http-port') });
   const report = [
     ...describeMembers(known, members),
     `The certificate is valid until ${expiry.toISOString().slice(0, 10)}.`,
+    `The installers contain ${archives.join(' and ')}.`,
   ];
   if (former.length > 0) report.push('Your applications and Prometheus need the new addresses.');
   if (job === undefined)

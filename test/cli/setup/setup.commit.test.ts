@@ -4,6 +4,7 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { beforeEach, expect, onTestFinished, test, vi } from 'vitest';
 import { withDraft } from '../../../src/cli/setup/draft.ts';
+import { readHistory } from '../../../src/cli/setup/history.ts';
 import { recordCluster } from '../../../src/cli/setup/progress.ts';
 import { setUp } from '../../../src/cli/setup/setup.ts';
 import { readTarget } from '../../../src/cli/setup/target.ts';
@@ -47,6 +48,25 @@ test("all files are private, and the nodes get neither the CA's key nor a passwo
     expect(shipped + output).not.toContain(read(name).trim());
   }
   expect(output).not.toContain(read('fencepost/cluster-secret').trim());
+});
+
+test("the installers get this version's Linux archives instead of the npm archive", async () => {
+  write('fencepost-0.0.1-linux-x64.tar.gz', 'old');
+  expect(await setUp(folder, [], {})).toContain(`contain fencepost-${fencepostVersion}.tgz.`);
+  for (const name of ['x64', 'arm64']) write(`fencepost-${fencepostVersion}-linux-${name}.tar.gz`, name);
+  await setUp(folder, [], {});
+  expect(names().filter((name) => /^node-1.*gz$/.test(name)).map(read).sort()).toEqual(['arm64', 'x64']);
+});
+
+test('the history.json of 0.7.0 keeps its content', async () => {
+  const stored = {
+    users: [['user former off -@all']],
+    peers: ['1=10.0.0.9:17379'],
+    adminPasswords: ['former'],
+    hasCluster: true,
+  };
+  write('history.json', JSON.stringify(stored));
+  expect(await withDraft(folder, readHistory)).toEqual(stored);
 });
 
 test('a second run changes nothing, and needs no key of the CA', async () => {

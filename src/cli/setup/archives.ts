@@ -1,0 +1,51 @@
+import fs from 'node:fs';
+import { basename, dirname, join } from 'node:path';
+import { fileURLToPath } from 'node:url';
+import { fencepostVersion } from '../../telemetry/version.ts';
+import type { Draft } from './draft.ts';
+import { runTool } from './tool.ts';
+
+export const packageFolder: string = fileURLToPath(new URL('../../..', import.meta.url));
+
+const npmArchive = `fencepost-${fencepostVersion}.tgz`;
+
+/**
+ * Returns the names of the archives for the installers: the folder's Linux archives, or else its
+ * npm archive. If the folder has none of this version, packs the running program into it.
+ */
+export function chooseArchives(draft: Draft): readonly string[] {
+  const forLinux = ['x64', 'arm64'].map(linuxArchive).filter((name) => draft.has(name));
+  if (forLinux.length > 0) return forLinux;
+  if (draft.has(npmArchive)) return [npmArchive];
+  const name = packProgram(draft.scratch);
+  draft.write(name, fs.readFileSync(join(draft.scratch, name)));
+  return [name];
+}
+
+/** Without the version, a new copy on a machine replaces the old one. */
+export function nameInInstaller(archive: string): string {
+  return archive.replace(`-${fencepostVersion}`, '');
+}
+
+function linuxArchive(architecture: string): string {
+  return `fencepost-${fencepostVersion}-linux-${architecture}.tar.gz`;
+}
+
+/** The installed package contains all its dependencies, so this needs no network. */
+function packProgram(destination: string): string {
+  if (!fs.existsSync(join(packageFolder, 'runtime'))) {
+    const flags = ['--offline', '--ignore-scripts', '--loglevel=error', '--pack-destination'];
+    runTool('npm', ['pack', ...flags, destination], packageFolder);
+    return npmArchive;
+  }
+  // The program's folder may also hold a user's files, such as the key of the cluster's CA.
+  const listed = fs.readFileSync(join(packageFolder, 'SHA256SUMS'), 'utf8').match(/(?<= {2}).+/g);
+  const paths = ['SHA256SUMS', ...(listed ?? [])].map((path) =>
+    join(basename(packageFolder), path),
+  );
+  const list = join(destination, 'program-files');
+  fs.writeFileSync(list, `${paths.join('\n')}\n`);
+  const name = linuxArchive(process.arch);
+  runTool('tar', ['-czf', join(destination, name), '-T', list], dirname(packageFolder));
+  return name;
+}

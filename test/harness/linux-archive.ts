@@ -1,0 +1,47 @@
+import { execFile, execFileSync } from 'node:child_process';
+import fs from 'node:fs';
+import { tmpdir } from 'node:os';
+import { delimiter, join } from 'node:path';
+import { promisify } from 'node:util';
+import { fencepostVersion } from '../../src/telemetry/version.ts';
+import { commandIn, repositoryFolder } from './product.ts';
+import { findFailure } from './requirements.ts';
+
+export const linuxFolder = `fencepost-${fencepostVersion}-linux-${process.arch}`;
+export const linuxArchive = `${linuxFolder}.tar.gz`;
+
+/** Runs `npm run package` on the existing build. */
+export async function buildArchive(destination: string, node = findOfficialNode()): Promise<void> {
+  const args = ['bin/package.js', destination, ...(node ? ['--node', node] : [])];
+  await promisify(execFile)(process.execPath, args, { cwd: repositoryFolder() });
+}
+
+/** The Node.js that runs the tests may need libraries of its own. */
+export function findOfficialNode(): string | undefined {
+  const script = "import('./bin/runtime.js').then((it) => it.getRuntime(process.execPath))";
+  return process.env.PATH?.split(delimiter)
+    .map((folder) => join(folder, 'node'))
+    .find((node) => findFailure([node, '-e', script], '', repositoryFolder()) === undefined);
+}
+
+/** Writes the real launcher, and links to a build and to this Node.js. Returns the launcher. */
+export function writeLinkedProgram(folder: string, build = repositoryFolder()): string {
+  for (const name of ['bin', 'runtime']) fs.mkdirSync(join(folder, name), { recursive: true });
+  fs.symlinkSync(process.execPath, join(folder, 'runtime/node'));
+  fs.symlinkSync(commandIn(build), join(folder, 'bin/fencepost.js'));
+  fs.copyFileSync(join(repositoryFolder(), 'bin/launcher.sh'), join(folder, 'bin/fencepost'));
+  return join(folder, 'bin/fencepost');
+}
+
+/** Packs such a program, which is much faster than `buildArchive`. No two archives are equal. */
+export function writeLinkedArchive(destination: string, { build }: { build: string }): void {
+  const scratch = fs.mkdtempSync(join(tmpdir(), 'fencepost-linked-'));
+  const cwd = join(scratch, linuxFolder);
+  writeLinkedProgram(cwd, build);
+  const script = `mkdir deploy; pwd > origin; sha256sum origin > SHA256SUMS
+    echo ExecStart=/opt/fencepost/bin/fencepost serve --data /var/lib/fencepost \\
+      > deploy/fencepost.service
+    tar -czf "$0" -C .. ${linuxFolder}`;
+  execFileSync('sh', ['-ec', script, join(destination, linuxArchive)], { cwd });
+  fs.rmSync(scratch, { recursive: true });
+}
