@@ -1,6 +1,6 @@
 import { readFileSync } from 'node:fs';
 import type { ConnectionOptions } from 'node:tls';
-import { type Command, InvalidArgumentError, Option } from 'commander';
+import { type Command, Help, InvalidArgumentError, Option } from 'commander';
 import { splitAddress } from '../base/address.ts';
 import { FencepostError } from '../base/errors.ts';
 import { parseRedisUrl } from '../client/redis-url.ts';
@@ -70,8 +70,20 @@ export function withConnectionOptions(
       'how long to wait for a reply, in ms unless you add a unit',
     ).default(timeout),
   ];
-  for (const each of options) command.addOption(each);
-  return command;
+  for (const each of options) command.addOption(each.helpGroup(connectionHeading));
+  return command.configureHelp({ groupItems: groupWithConnectionLast });
+}
+
+const connectionHeading = 'Connection options:';
+
+/** Commander orders the groups by their first options, but a command's own matter most. */
+function groupWithConnectionLast<Item extends Command | Option>(
+  all: Item[],
+  visible: Item[],
+  headingOf: (item: Item) => string,
+): Map<string, Item[]> {
+  const own = [...all, ...visible].filter((item) => headingOf(item) !== connectionHeading);
+  return new Help().groupItems(own, visible, headingOf);
 }
 
 /** Adds the options of commands that use `FencepostClient`, which needs only one working node. */
