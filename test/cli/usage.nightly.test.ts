@@ -53,7 +53,7 @@ test('the help lists every command in a group', async () => {
     'Find and free a lock: get locks waiters history force watch doctor',
     'Run a server or cluster: serve cluster backup restore grow repair',
     'Move from Redis: check import',
-    'Explore: shell call dev demo help',
+    'Explore: shell call dev demo completion help',
   ]);
   expect(stdout).not.toContain('Commands:');
   expect(code).toBe(0);

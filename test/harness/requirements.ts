@@ -24,6 +24,7 @@ const probes = {
     ),
   curl: () => findFailure(['curl', '--version'], 'Debian: curl'),
   faketime: () => (findFakeTimeLibrary() ? undefined : 'no libfaketime (Debian: faketime)'),
+  fish: () => findFailure(['fish', '--version'], 'Debian: fish'),
   haproxy: () => findFailure(['haproxy', '-v'], 'Debian: haproxy'),
   helm: () => findFailure(['helm', 'version'], 'conda-forge: kubernetes-helm'),
   network: () => (findOutsideAddress() ? undefined : 'no IPv4 address other than loopback'),
