@@ -118,7 +118,7 @@ function acknowledges(state) {
 /**
  * Lists the nodes, the partitions that each one leads, and how far it lags.
  *
- * @param {{ cluster: Cluster, lags: readonly import('./numbers.js').Lag[] }} props
+ * @param {{ cluster: Cluster, lags: readonly import('./numbers.js').Lag[] | undefined }} props
  */
 export function Nodes({ cluster, lags }) {
   const { node: self, nodes, partitions, differingSettings = [] } = cluster;
@@ -152,7 +152,7 @@ export function Nodes({ cluster, lags }) {
             const led = partitions.filter(({ leader }) => leader === id);
             const ranges = rangesOf(led.map((partition) => partition.id)) || 'none';
             const leads = partitions[1]?.leader === id ? 'yes' : 'no';
-            const lag = lags.reduce(
+            const lag = lags?.reduce(
               (sum, { node, entries }) => sum + (node === id ? entries : 0),
               0,
             );
@@ -184,9 +184,10 @@ function levelOf(state) {
 
 /**
  * @param {string} state
- * @param {number} lag
+ * @param {number | undefined} lag
  */
 function logText(state, lag) {
+  if (lag === undefined) return 'unknown';
   if (lag > 0) return `lags by ${count(lag)} ${lag === 1 ? 'entry' : 'entries'}`;
   return acknowledges(state) ? 'up to date' : 'unknown';
 }

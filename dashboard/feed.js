@@ -17,10 +17,13 @@ export class ResponseError extends Error {
   /**
    * @param {number} status
    * @param {string} detail
+   * @param {string} [code] the error code of the client port, with which `detail` starts
    */
-  constructor(status, detail) {
-    super(detail);
+  constructor(status, detail, code) {
+    super(code === 'CLUSTERDOWN' ? sentenceOf(detail.slice(code.length + 1)) : detail);
     this.status = status;
+    /** Whether the cause is an outage or the login, so that other requests fail too. */
+    this.isGeneral = code === 'CLUSTERDOWN' || status === 401;
   }
 }
 
@@ -63,7 +66,7 @@ export async function request(path, { db, isScan, ...options } = {}) {
   const response = await fetch(urlOf(path, db), { signal, ...options });
   const text = response.status === 204 ? 'null' : await response.text();
   const body = JSON.parse(text, text.includes('Base64"') ? withExactFields : undefined);
-  if (!response.ok) throw new ResponseError(response.status, body.detail);
+  if (!response.ok) throw new ResponseError(response.status, body.detail, body.code);
   return body;
 }
 
@@ -79,6 +82,17 @@ export function findLock(name, db) {
     if (error instanceof ResponseError && error.status === 404) return null;
     throw error;
   });
+}
+
+/** @type {Set<{ error: unknown }>} */
+const runningFeeds = new Set();
+
+/** Returns an error that the page shows once, however many of its panels have got it. */
+export function findGeneralError() {
+  for (const { error } of runningFeeds) {
+    if (error instanceof ResponseError && error.isGeneral) return error;
+  }
+  return undefined;
 }
 
 /**
@@ -118,6 +132,7 @@ export class Feed {
 
   /** Starts, or reads again without a pause. */
   async start() {
+    runningFeeds.add(this);
     this.#run += 1;
     const run = this.#run;
     while (run === this.#run) {
@@ -144,8 +159,14 @@ export class Feed {
   }
 
   stop() {
+    runningFeeds.delete(this);
     this.#run += 1;
   }
+}
+
+/** @param {string} text */
+function sentenceOf(text) {
+  return `${text.charAt(0).toUpperCase()}${text.slice(1)}.`;
 }
 
 /** @param {number} ms */

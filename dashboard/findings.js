@@ -77,12 +77,16 @@ function summaryOf(groups) {
 }
 
 /**
- * Lists findings. Each takes two lines until the user opens it.
+ * Lists findings. Each shows only its first sentence until the user opens it.
  *
- * @param {{ groups: readonly FindingGroup[] }} props
+ * @param {{ groups: readonly FindingGroup[], lockName?: string }} props `lockName` is the lock
+ *   that the page's heading already names
  */
-export function Groups({ groups }) {
-  return html`<ol>${groups.map((each) => html`<${Group} key=${idOf(each)} group=${each} />`)}</ol>`;
+export function Groups({ groups, lockName }) {
+  const items = groups.map(
+    (each) => html`<${Group} key=${idOf(each)} group=${each} lockName=${lockName} />`,
+  );
+  return html`<ol>${items}</ol>`;
 }
 
 /** @param {FindingGroup} group */
@@ -90,9 +94,10 @@ function idOf({ kind, pattern, clientName, clientHost, clientUser }) {
   return JSON.stringify([kind, pattern, clientName, clientHost, clientUser]);
 }
 
-/** @param {{ group: FindingGroup }} props */
-function Group({ group }) {
-  const { kind, serious, overlaps, guarded, key, db } = group;
+/** @param {{ group: FindingGroup, lockName?: string }} props */
+function Group({ group, lockName }) {
+  const { kind, serious, overlaps, guarded, key, db, pattern } = group;
+  const { verdict, events } = storyOf(group);
   const counts = [
     plural(group.count, 'time'),
     overlaps > 0 && `${count(overlaps)} with two holders at once`,
@@ -108,10 +113,11 @@ function Group({ group }) {
           <h3>
             <span class=${`state ${serious ? 'bad' : 'warning'}`}>${titles[kind] ?? kind}</span>
             ${serious && html` <small class="danger">serious</small>`}
-            ${' '}<span class="name">${displayText(group.pattern)}</span>
+            ${pattern !== lockName && html` <span class="name">${displayText(pattern)}</span>`}
           </h3>
-          <span class="sentence">${escapeInvisible(group.message)}</span>
+          <span class="sentence">${escapeInvisible(verdict)}</span>
         </summary>
+        <span class="sentence">${escapeInvisible(events)}</span>
         <dl>
           <div><dt>Client</dt> <dd>${escapeInvisible(client)}</dd></div>
           <div><dt>Seen</dt> <dd>${counts.filter(Boolean).join(', ')}</dd></div>
@@ -127,4 +133,19 @@ function Group({ group }) {
       </details>
     </li>
   `;
+}
+
+/**
+ * Splits a message into its first sentence, which says who is at fault and for what, and the rest.
+ * Leaves out the key at its start, which the server shortens with dots if it is long.
+ *
+ * @param {FindingGroup} group
+ */
+function storyOf({ key, message }) {
+  const story = message.startsWith(`${key}: `)
+    ? message.slice(`${key}: `.length)
+    : message.replace(/^.*\.{3}: /s, '');
+  // A client's name can end in a dot, and is then followed by its host in parentheses.
+  const [verdict = '', ...events] = story.split(/(?<=\.) (?!\()/);
+  return { verdict, events: events.join(' ') };
 }

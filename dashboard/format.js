@@ -2,7 +2,7 @@ import { displayText } from './names.js';
 
 const space = '\u00a0';
 
-/** Formats a number with thousands separators. */
+/** Formats a number with thousands separators. Not for tokens, which people copy. */
 export const count = new Intl.NumberFormat('en').format;
 
 /**

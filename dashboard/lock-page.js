@@ -117,7 +117,7 @@ export class LockPage extends Component {
         lock === null
           ? this.#free(otherDbs)
           : html`
-              <${Groups} groups=${lock.findings} />
+              <${Groups} groups=${lock.findings} lockName=${this.props.name} />
               <div class="columns">
                 ${this.#holders(lock, ageMs)} ${this.#blocked(lock, waiters, ageMs)}
               </div>
@@ -240,7 +240,7 @@ export class LockPage extends Component {
           <div><dt>Extended</dt> <dd>${escapeInvisible(holder.extensionText)}</dd></div>
           <div><dt>Held for</dt> <dd class="number">${held}</dd></div>
           <div><dt>Time left</dt> <dd><${TimeLeft} ttlMs=${ttlMs} ageMs=${ageMs} /></dd></div>
-          <div><dt>Token</dt> <dd class="number">${count(token)}</dd></div>
+          <div><dt>Token</dt> <dd class="number">${token}</dd></div>
           <div><dt>Owner</dt> <dd class="code">${ownerText(owner) ?? 'unknown'}</dd></div>
         </dl>
         <button type="button" class="danger" onClick=${() => this.setState({ forced: holder })}>
@@ -331,7 +331,7 @@ class ForceDialog extends Component {
           <h2 id="force-title">Release this lock?</h2>
           <p class="name">${displayText(this.props.name)}</p>
           <p>
-            <${Client} ...${holder} /> loses the lease with token ${count(holder.token)} at once,
+            <${Client} ...${holder} /> loses the lease with token ${holder.token} at once,
             and the next client gets the lock. The holder isn’t told, and may continue to work.
           </p>
           <dl>

@@ -1,12 +1,13 @@
 import { Attention } from './attention.js';
 import { healthOf, Nodes } from './cluster.js';
 import { DatabaseSelector } from './databases.js';
-import { Feed, isForbidden, request } from './feed.js';
+import { Feed, findGeneralError, isForbidden, request } from './feed.js';
 import { Findings } from './findings.js';
 import { html } from './html.js';
 import { LockList } from './lock-list.js';
 import { LockPage } from './lock-page.js';
 import { decodePercents, displayText } from './names.js';
+import { GeneralProblem } from './notices.js';
 import { Numbers, withSample } from './numbers.js';
 import { Component, render } from './packages/preact.js';
 
@@ -38,8 +39,9 @@ class Page extends Component {
 
   render() {
     const { level, title, text } = healthOf(this.#cluster);
-    const isStale = [this.#cluster, this.#stats].some(
-      ({ error }) => error !== undefined && !isForbidden(error),
+    const problem = findGeneralError();
+    const isStale = [problem, this.#cluster.error, this.#stats.error].some(
+      (error) => error !== undefined && !isForbidden(error),
     );
     const name = lockName();
     document.title = name === undefined ? 'Fencepost' : `${displayText(name)} – Fencepost`;
@@ -48,7 +50,10 @@ class Page extends Component {
     // The stats list no databases for a user who may not run INFO.
     const databases = listed?.length === 0 && held > 0 ? undefined : listed;
     const hasStats = this.#stats.data !== undefined || this.#stats.error !== undefined;
-    const lags = this.#stats.data?.lags ?? [];
+    const lags = this.#stats.error === undefined ? this.#stats.data?.lags : undefined;
+    const nodes = cluster && html`<${Nodes} cluster=${cluster} lags=${lags} />`;
+    // A node reports the states of its peers even without a majority, and they explain the outage.
+    const showsNodesFirst = this.#cluster.error === undefined && (level === 'bad' || isStale);
     return html`
       <header class="top">
         <a class="brand" href="#/">
@@ -58,6 +63,8 @@ class Page extends Component {
         <${DatabaseSelector} databases=${databases} />
         <p role="status" class=${`health ${level}`}><b>${title}</b> <span>${text}</span></p>
       </header>
+      ${showsNodesFirst && nodes}
+      ${problem && html`<${GeneralProblem} error=${problem} isExplained=${level === 'bad'} />`}
       <div class=${isStale ? 'stale' : ''}>
       ${
         // The stats name the databases in which both pages look for locks.
@@ -65,7 +72,7 @@ class Page extends Component {
         (name === undefined
           ? html`
               <${Overview} databases=${databases} samples=${this.#samples}>
-                ${cluster && html`<${Nodes} cluster=${cluster} lags=${lags} />`}
+                ${!showsNodesFirst && nodes}
               <//>
             `
           : html`<${LockPage} key=${name} name=${name} databases=${databases} />`)

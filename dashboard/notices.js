@@ -21,13 +21,29 @@ export function Example({ name }) {
 }
 
 /**
- * Shows an error response. The top of the page shows a lost connection. If the password has
- * changed, the browser asks for the new one only when it loads the page again.
+ * Shows the error response of one panel. The top of the page shows a lost connection, and the
+ * errors that concern all panels.
  *
  * @param {{ error: unknown }} props
  */
 export function Problem({ error }) {
-  if (!(error instanceof ResponseError)) return null;
-  const login = html` <button type="button" onClick=${() => location.reload()}>Log in</button>`;
-  return html`<p class="problem" role="alert">${error.message}${error.status === 401 && login}</p>`;
+  if (!(error instanceof ResponseError) || error.isGeneral) return null;
+  return html`<p class="problem" role="alert">${error.message}</p>`;
+}
+
+/**
+ * Explains why the panels are dimmed. If the password has changed, the browser asks for the new one
+ * only when it loads the page again.
+ *
+ * @param {{ error: ResponseError, isExplained: boolean }} props `isExplained` is true if the top
+ *   line of the page gives the cause
+ */
+export function GeneralProblem({ error, isExplained }) {
+  const login = html`<button type="button" onClick=${() => location.reload()}>Log in</button>`;
+  return html`
+    <p class="problem" role="alert">
+      The page can’t read the locks, so anything below may be out of date.
+      ${!isExplained && ` ${error.message}`} ${error.status === 401 && login}
+    </p>
+  `;
 }

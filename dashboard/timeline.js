@@ -1,6 +1,5 @@
 import {
   clientText,
-  count,
   duration,
   holderName,
   ownerText,
@@ -143,7 +142,7 @@ export function Timeline({ grants }) {
         return html`
           <li key=${grant.id} class=${`grant ${grant.end}`}>
             <button type="button" aria-describedby=${id}>
-              <span class="token"><span class="hidden">Token </span>${count(grant.token)}</span>
+              <span class="token"><span class="hidden">Token </span>${grant.token}</span>
               <span class="track">
                 <span class="bar" style=${bar}></span>
                 ${step && html`<span class="step" style=${step}></span>`}

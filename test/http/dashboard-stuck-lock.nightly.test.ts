@@ -122,15 +122,13 @@ describe.skipIf(lacksChromium())('an operator looks for a stuck lock in Chromium
   );
 
   test.each([laptop, phone])(
-    'a finding takes two lines until it is opened, at $width px',
+    'a finding shows one sentence until it is opened, at $width px',
     async (viewport) => {
       await open('/', viewport);
       await expect.poll(() => boxes('.finding')).toHaveLength(3);
-      const threeLines = 3 * 22.5;
-      for (const { height } of await boxes('.finding')) expect(height).toBeLessThan(threeLines);
+      for (const text of await texts('.finding')) expect(text.match(/\.( |$)/g)).toHaveLength(1);
       await page.locator('.finding summary').click();
       expect((await texts('.finding'))[0]).toContain('Remedy');
-      expect((await boxes('.finding'))[0].height).toBeGreaterThan(threeLines);
     },
   );
 

@@ -1,0 +1,95 @@
+import { type Browser, launch, type Page } from 'puppeteer-core';
+import { afterAll, beforeAll, describe, expect, test } from 'vitest';
+import { Connection } from '../harness/connection.ts';
+import { CarelessClients } from '../harness/locking-bugs.ts';
+import { executablePath, lacksChromium } from './chromium.ts';
+import { HttpServer } from './http-client.ts';
+
+describe.skipIf(lacksChromium())('an operator reads the dashboard on a phone', () => {
+  let http: HttpServer;
+  let browser: Browser;
+  let page: Page;
+  let failure: { paths: RegExp; status: number; code: string } | undefined;
+
+  beforeAll(async () => {
+    http = await HttpServer.start({ args: ['--tokens-above', 'now'] });
+    browser = await launch({ executablePath, args: ['--no-sandbox'] });
+    page = await browser.newPage();
+    await page.setViewport({ width: 390, height: 844 });
+    await page.setRequestInterception(true);
+    page.on('request', (request) => {
+      if (!failure?.paths.test(request.url())) return request.continue();
+      const { status, code } = failure;
+      return request.respond({ status, body: JSON.stringify({ code, detail: `${code} reason` }) });
+    });
+  });
+
+  afterAll(async () => {
+    await browser?.close();
+    await http?.stop();
+  });
+
+  async function open(path: string, failing?: typeof failure): Promise<void> {
+    await page.goto('about:blank');
+    failure = failing;
+    await page.goto(`${http.url}${path}`);
+  }
+
+  const texts = (selector: string): Promise<string[]> =>
+    page.$$eval(selector, (all) => all.map((each) => Object(each).innerText));
+
+  test('every token is shown as `force --token` accepts it', async () => {
+    const client = await Connection.open(http.process.port);
+    const token = String(await client.send('KLOCK', 'report', 'ann', '600000'));
+    client.close();
+    await open('/#/locks/report');
+    await page.locator('button.danger').click();
+    for (const place of ['.lease', '.timeline', 'dialog']) {
+      await expect.poll(() => texts(place)).toEqual([expect.stringContaining(token)]);
+    }
+  });
+
+  test('a finding shows its whole first sentence, without the name of the lock', async () => {
+    const careless = await CarelessClients.open(http.process.port);
+    await careless.deleteLate('invoice', 'invoice: no. x', 'invoice'.repeat(100));
+    careless.close();
+    await open('/');
+    await expect.poll(() => texts('summary .sentence')).toHaveLength(3);
+    for (const text of await texts('summary .sentence')) {
+      expect(text).toMatch(/^\S+ \(127\S+ is at fault for ending the lease of \S+ \S+\.$/);
+    }
+    const hiddenWidths = await page.$$eval('summary .sentence', (all) =>
+      all.map((each) => each.scrollWidth - each.clientWidth),
+    );
+    expect(hiddenWidths).toEqual([0, 0, 0]);
+    await page.locator('summary').click();
+    expect((await texts('.finding'))[0]).toContain('took the lock');
+  });
+
+  test.for([
+    ['/', /v1\/(?!cluster)/],
+    ['/#/locks/report', /v1\/locks/],
+  ] as const)('%s reports an outage once, and does not dim the nodes', async ([path, paths]) => {
+    await open(path, { paths, status: 503, code: 'CLUSTERDOWN' });
+    await page.waitForSelector('.stale main');
+    await page.waitForSelector('.nodes');
+    await expect.poll(() => texts('main')).not.toEqual([expect.stringContaining('Reading')]);
+    expect(await texts('[role=alert]')).toEqual([expect.stringMatching(/can’t read.* Reason\./)]);
+    expect(await texts('.stale .nodes')).toEqual([]);
+    expect(await page.content()).not.toContain('CLUSTERDOWN');
+  });
+
+  test('the page recovers from an outage', { tags: 'nightly' }, async () => {
+    await open('/', { paths: /v1\/(?!cluster)/, status: 503, code: 'CLUSTERDOWN' });
+    await page.waitForSelector('.stale');
+    failure = undefined;
+    await expect.poll(() => texts('.stale, [role=alert]')).toEqual([]);
+  });
+
+  test('a changed password is reported once', { tags: 'nightly' }, async () => {
+    await open('/', { paths: /v1\//, status: 401, code: 'WRONGPASS' });
+    await page.waitForSelector('.stale main');
+    await expect.poll(() => texts('main')).not.toEqual([expect.stringContaining('Reading')]);
+    expect(await texts('[role=alert] button')).toEqual(['Log in']);
+  });
+});
