@@ -5,6 +5,7 @@ import { type HttpJob, runHttp } from './http-load.ts';
 import { type LoadJob, runLoad } from './load.ts';
 import type { LoadResult } from './load-result.ts';
 import { type QuorumJob, runQuorum } from './quorum-load.ts';
+import { runZooKeeper, type ZooKeeperJob } from './zookeeper-load.ts';
 
 /*
  * The load generator. It is a separate process, apart from the servers and the one that prints the
@@ -17,7 +18,8 @@ export type LoadRequest =
   | { readonly kind: 'load'; readonly job: LoadJob }
   | { readonly kind: 'quorum'; readonly job: QuorumJob }
   | { readonly kind: 'http'; readonly job: HttpJob }
-  | { readonly kind: 'etcd'; readonly job: EtcdJob };
+  | { readonly kind: 'etcd'; readonly job: EtcdJob }
+  | { readonly kind: 'zookeeper'; readonly job: ZooKeeperJob };
 
 export type Request = LoadRequest | { readonly kind: 'fill'; readonly job: FillJob };
 
@@ -52,5 +54,7 @@ async function measure(request: LoadRequest): Promise<LoadResult> {
       return await runHttp(request.job);
     case 'etcd':
       return await runEtcd(request.job);
+    case 'zookeeper':
+      return await runZooKeeper(request.job);
   }
 }

@@ -16,12 +16,14 @@ import { measureDoctorMemory } from './doctor-memory.ts';
 import { measureLateHolders } from './late-holders.ts';
 import { LoadClient } from './load-client.ts';
 import { type BenchOptions, parseOptions, usage } from './options.ts';
-import { type Machine, type Saved, writePages } from './pages.ts';
+import { type Machine, type Saved, writePages, zooKeeperLines } from './pages.ts';
 import { measureRecovery, type RecoveryResult } from './recovery.ts';
 import { costTable, ratiosOf, recoveryTable, throughputTable, waitingTable } from './report.ts';
 import { findValkeyVersion, measureTargets } from './targets.ts';
 import { measureThroughput } from './throughput.ts';
 import { measureWaiting } from './waiting.ts';
+import { measureZooKeeper } from './zookeeper.ts';
+import { findZooKeeperProblem } from './zookeeper-target.ts';
 
 /*
  * `npm run bench` compares Fencepost with Redis, and three-node clusters with Redlock and etcd, all
@@ -59,6 +61,7 @@ async function run(options: BenchOptions): Promise<boolean> {
   };
   try {
     if (options.parts === 'docs') return await runDocsPart(options, machine, folder);
+    if (options.parts === 'zookeeper') return await runZooKeeperPart(options, machine, folder);
     if (options.parts === 'targets') {
       const context = { folder, hasRedis, print };
       return await measureTargets(options, { ...context, save: (targets) => save({ targets }) });
@@ -126,6 +129,24 @@ async function runDocsPart(
   await save({ collections, collectionOptions: short });
   await writePages([file]);
   return isComplete;
+}
+
+async function runZooKeeperPart(
+  options: BenchOptions,
+  machine: Machine,
+  folder: string,
+): Promise<boolean> {
+  const problem = findZooKeeperProblem();
+  if (problem !== undefined) {
+    progress(`fencepost bench: --zookeeper needs ZooKeeper and Java: ${problem}`);
+    return false;
+  }
+  const zookeeper = await measureZooKeeper(options, { folder, progress });
+  print(`\n${table(zooKeeperLines(zookeeper))}\n`);
+  const file = options.jsonFile ?? join(folder, 'results.json');
+  await writeFile(file, JSON.stringify({ machine, options, zookeeper } satisfies Saved));
+  if (options.writesDocs) await writePages([file]);
+  return true;
 }
 
 async function runDoctorPart({ holds, leases, compared }: BenchOptions): Promise<boolean> {

@@ -6,7 +6,7 @@ import { type RowName, rowNames } from './target-results.ts';
 export interface BenchOptions {
   /** The length of each measurement. Outside `--targets`, a warm-up takes a fifth of it. */
   readonly seconds: number;
-  /** The number of operations that warm up Fencepost for each row of `--targets`. */
+  /** The number of operations that warm up a server for `--targets` and `--zookeeper`. */
   readonly warmupCount: number;
   readonly connections: readonly number[];
   readonly rounds: number;
@@ -31,7 +31,10 @@ export interface BenchOptions {
     | 'distance'
     | 'doctor'
     | 'docs'
+    | 'zookeeper'
     | 'targets';
+  /** Whether the results go into the documentation. */
+  readonly writesDocs: boolean;
   /** The rows that `--targets` measures. */
   readonly rows: readonly RowName[];
   /** Number of leaders that are killed, and frozen, in the failover measurement. */
@@ -63,6 +66,8 @@ export const usage = `npm run bench -- [options]
                        with --compare OLD, also for that build
   --rows A,B,…         only these rows of --targets:
                        ${rowNames.join(',').replace(/.{60,}?,/g, `$&\n${' '.repeat(23)}`)}
+  --zookeeper          compare only with ZooKeeper (--seconds 2 --warmup 100000);
+                       with --docs, rewrite only the figures of that comparison
   --recovery           run only the recovery measurement
   --single             compare only single servers
   --cluster            measure only clusters of three: throughput, failover and idle cost
@@ -96,6 +101,7 @@ const flags = {
   json: { type: 'string' },
   targets: { type: 'boolean', default: false },
   docs: { type: 'boolean', default: false },
+  zookeeper: { type: 'boolean', default: false },
   report: { type: 'string' },
   rows: { type: 'string' },
   recovery: { type: 'boolean', default: false },
@@ -128,7 +134,10 @@ export function parseOptions(args: readonly string[]): BenchOptions {
   if (values.docs && (values.rows ?? values.compare) !== undefined) {
     throw new Error('--docs excludes --rows and --compare');
   }
-  const fallback = values.quick ? quick : values.forwarded ? forwarded : full;
+  if (values.zookeeper && (values.rows ?? compare) !== undefined) {
+    throw new Error('--zookeeper excludes --rows, --compare, --tls and --clock-tokens');
+  }
+  const fallback = fallbackOf(values);
   const kills = numberOf('kills', values.kills, fallback.kills, 0);
   const parts = values.rows === undefined ? partsOf(values) : 'targets';
   const rounds = parts === 'targets' ? fallback.rounds : roundsOf(fallback, compare);
@@ -145,6 +154,7 @@ export function parseOptions(args: readonly string[]): BenchOptions {
     reportFiles: values.report?.split(','),
     recoveryOnly: values.recovery,
     parts,
+    writesDocs: values.docs,
     rows: values.rows?.split(',').map(rowNameOf) ?? rowNames,
     kills,
     freezes: numberOf('freezes', values.freezes, kills, 0),
@@ -156,9 +166,18 @@ export function parseOptions(args: readonly string[]): BenchOptions {
   };
 }
 
+function fallbackOf(
+  values: Readonly<Record<'quick' | 'forwarded' | 'zookeeper', boolean>>,
+): typeof full {
+  if (values.quick) return quick;
+  if (values.zookeeper) return zookeeper;
+  return values.forwarded ? forwarded : full;
+}
+
 function partsOf(
   values: Readonly<Record<Exclude<BenchOptions['parts'], 'both'> | 'recovery', boolean>>,
 ): BenchOptions['parts'] {
+  if (values.zookeeper) return 'zookeeper';
   if (values.docs) return 'docs';
   if (values.targets) return 'targets';
   if (values.failover) return 'failover';
@@ -197,6 +216,8 @@ const full = {
   idleSeconds: 20,
 };
 const forwarded = { ...full, seconds: 1.5, rounds: 8 };
+/** The JVM needs more calls than V8 before it has optimised a function. */
+const zookeeper = { ...full, seconds: 2, warmupCount: 100_000 };
 const quick = {
   seconds: 0.3,
   connections: '1,50',

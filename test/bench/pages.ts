@@ -13,9 +13,12 @@ import {
   findMedian,
   findRatio,
   type RowName,
+  ratiosByRound,
+  type Sample,
   type TargetResults,
 } from './target-results.ts';
 import { renewalsPerSecond } from './target-trials.ts';
+import type { Comparison, ZooKeeperResults } from './zookeeper.ts';
 
 /* `--report` writes saved results into the documentation. */
 
@@ -34,6 +37,7 @@ export interface Saved {
   readonly options: Pick<BenchOptions, 'rounds' | 'seconds' | 'warmupCount'>;
   readonly targets?: TargetResults;
   readonly failover?: readonly FailoverResult[];
+  readonly zookeeper?: ZooKeeperResults;
   readonly collections?: CollectionResults;
   /** Replaces `options` for the collections, which `--docs` measures more briefly. */
   readonly collectionOptions?: Pick<BenchOptions, 'rounds' | 'seconds'>;
@@ -46,8 +50,10 @@ export async function writePages(files: readonly string[]): Promise<void> {
   const all: Saved[] = [];
   for (const file of files) {
     const saved: Saved = JSON.parse(await readFile(file, 'utf8'));
-    if ((saved.targets ?? saved.failover ?? saved.collections) === undefined) {
-      throw new Error(`${file} has no results of --targets, --failover or --collections`);
+    if ((saved.targets ?? saved.failover ?? saved.collections ?? saved.zookeeper) === undefined) {
+      throw new Error(
+        `${file} has no results of --targets, --failover, --collections or --zookeeper`,
+      );
     }
     all.push(saved);
   }
@@ -58,6 +64,7 @@ export async function writePages(files: readonly string[]): Promise<void> {
   let last: Saved | undefined;
   for (const saved of all) {
     if (saved.collections) blocks.collections = collectionBlock(saved, saved.collections);
+    if (saved.zookeeper) blocks.zookeeper = zooKeeperBlock(saved, saved.zookeeper);
     if (saved.failover?.length) failover = saved.failover;
     if (saved.targets === undefined) continue;
     const leases = saved.targets.rows.start ? saved.targets.leases : (targets?.leases ?? 0);
@@ -65,7 +72,7 @@ export async function writePages(files: readonly string[]): Promise<void> {
     last = saved;
   }
   if (targets !== undefined && last !== undefined) {
-    blocks.machine = machineBlock(last);
+    blocks.machine = machineBlock(last, redisVersions(last.machine));
     blocks.pairs = targetBlock(targets, singlePairRows);
     blocks.clusterPairs = targetBlock(targets, clusterPairRows);
     blocks.targets = targetBlock(targets, otherRows(targets));
@@ -78,8 +85,12 @@ export async function writePages(files: readonly string[]): Promise<void> {
   for (const page of [join(docs, 'benchmark.md'), join(docs, 'operate', 'sizing.md')]) {
     await writeFile(page, replaceBlocks(await readFile(page, 'utf8'), blocks));
   }
-  if (last === undefined || targets === undefined || failover === undefined) return;
   const readme = join(repositoryFolder(), 'README.md');
+  const zookeeper = all.flatMap((saved) => saved.zookeeper ?? []).at(-1);
+  if (zookeeper !== undefined) {
+    await writeFile(readme, replaceZooKeeperHeadline(await readFile(readme, 'utf8'), zookeeper));
+  }
+  if (last === undefined || targets === undefined || failover === undefined) return;
   const headline = `${rateHeadline(last.machine, targets)} ${failoverHeadline(failover)}`;
   await writeFile(readme, replaceHeadline(await readFile(readme, 'utf8'), headline));
 }
@@ -89,6 +100,23 @@ export function replaceHeadline(readme: string, headline: string): string {
   const figures = /(?<=^## Speed\n\n)(.+\n)+(?=\[.+\]\(docs\/benchmark\.md\))/m;
   if (!figures.test(readme)) throw new Error('the README has no figures in a section "Speed"');
   return readme.replace(figures, `${headline}\n`);
+}
+
+/** Replaces the README's line that links to the comparison with ZooKeeper. */
+export function replaceZooKeeperHeadline(readme: string, results: ZooKeeperResults): string {
+  const link = '[ZooKeeper](docs/benchmark.md#compared-with-zookeeper)';
+  const line = readme.split('\n').find((each) => each.includes(link));
+  if (line === undefined) throw new Error(`the README has no line with ${link}`);
+  const ratio = ({ fencepost, zookeepers }: Comparison): string => {
+    const controls = zookeepers[0]?.samples ?? [];
+    return median(ratiosByRound({ samples: fencepost, controls }, 'perSecond')).toFixed(1);
+  };
+  return readme.replace(
+    line,
+    `Unlike Redis, ${link} also keeps its locks through a failover. Fencepost reaches ` +
+      `${ratio(results.single)} times its rate on one node, ` +
+      `and ${ratio(results.cluster)} times on three.`,
+  );
 }
 
 /** Replaces the text between `<!-- generated: NAME -->` and `<!-- end -->`. */
@@ -141,15 +169,18 @@ function barsOf(results: TargetResults): readonly Bar[] {
   );
 }
 
-function machineBlock({ machine, options }: Saved): string {
-  const { commit, cores, cpu, node, redis, valkey } = machine;
+function machineBlock({ machine, options }: Saved, versions: string): string {
+  const { commit, cores, cpu, node } = machine;
   const { rounds, seconds, warmupCount } = options;
   const flags = `--rounds ${rounds} --seconds ${seconds} --warmup ${warmupCount}`;
   return (
     `Measured on commit ${commit} with \`${flags}\`: ` +
-    `${cores} cores (${cpu.trim()}), Node.js ${node.slice(1)},\n` +
-    `Redis ${redis}${valkey ? `, Valkey ${valkey}` : ''}.`
+    `${cores} cores (${cpu.trim()}), Node.js ${node.slice(1)},\n${versions}.`
   );
+}
+
+function redisVersions({ redis, valkey }: Machine): string {
+  return `Redis ${redis}${valkey ? `, Valkey ${valkey}` : ''}`;
 }
 
 function rateHeadline({ cores, node }: Machine, results: TargetResults): string {
@@ -252,6 +283,27 @@ function collectionBlock(saved: Saved, results: CollectionResults): string {
   const flags = `--collections --rounds ${options.rounds} --seconds ${options.seconds}`;
   const source = `\`npm run bench -- ${flags}\`, on commit ${saved.machine.commit}.`;
   return [source, markdown(results.changes), markdown(results.others)].join('\n\n');
+}
+
+function zooKeeperBlock(saved: Saved, results: ZooKeeperResults): string {
+  return `${machineBlock(saved, results.versions)}\n\n${markdown(zooKeeperLines(results))}`;
+}
+
+export function zooKeeperLines({ single, cluster }: ZooKeeperResults): Lines {
+  const figures = ['perSecond', 'p99Ms', 'cpuMicros', 'loadMicros', 'residentMib'] as const;
+  const headings = ['pairs/s', 'p99 ms', 'CPU µs', 'CPU µs of the load', 'MiB per node'];
+  const cellsOf = (samples: readonly Sample[]) =>
+    figures.map((figure) => format(findMedian(samples, figure) ?? Number.NaN));
+  const lines = [single, cluster].flatMap(({ nodeCount, fencepost, zookeepers }) => [
+    [`${nodeCount} × Fencepost`, ...cellsOf(fencepost), ''],
+    ...zookeepers.map(({ heapMibMax, samples }) => {
+      const ratios = ratiosByRound({ samples: fencepost, controls: samples }, 'perSecond');
+      const range = `${Math.min(...ratios).toFixed(2)} to ${Math.max(...ratios).toFixed(2)}`;
+      const name = `${nodeCount} × ZooKeeper, -Xmx${heapMibMax}m`;
+      return [name, ...cellsOf(samples), `${median(ratios).toFixed(2)} (${range})`];
+    }),
+  ]);
+  return [['servers', ...headings, 'ratio'], ...lines];
 }
 
 function get(

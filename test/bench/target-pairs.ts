@@ -6,9 +6,10 @@ import { commandIn } from '../harness/product.ts';
 import type { ServerProcess } from '../harness/server-process.ts';
 import { LoadClient } from './load-client.ts';
 import { type PairName, pairOf } from './pairs.ts';
-import { getCpuMs, loadScripts, startTarget } from './target.ts';
+import { getCpuMs, getResidentMib, loadScripts, startTarget, type Target } from './target.ts';
 import type { Sample } from './target-results.ts';
 import type { Trial, TrialSetting } from './target-trials.ts';
+import { startZooKeeperGroup, type ZooKeeperOptions } from './zookeeper-target.ts';
 
 /**
  * `single` is one server. The others are three: a client of Fencepost uses any one node (`all`),
@@ -20,8 +21,8 @@ export type Placement = 'single' | 'all' | 'leader' | 'follower' | 'list' | 'dat
 /** The requests of a library, or locks over HTTP. */
 export type PairLoad = PairName | 'http';
 
-interface Member {
-  readonly server: ServerProcess;
+interface Member<Server extends Target = ServerProcess> {
+  readonly server: Server;
   /** The port that the load uses. */
   readonly port: number;
 }
@@ -75,6 +76,20 @@ export async function pairTrial(
   };
 }
 
+/** Acquires and releases locks on ZooKeeper. Each client uses one node. */
+export async function zooKeeperTrial(options: ZooKeeperOptions): Promise<Trial> {
+  const group = await startZooKeeperGroup(options);
+  const members = group.members.map((server) => ({ server, port: server.port }));
+  const loads = Array.from({ length: loadProcessCount }, () => new LoadClient());
+  return {
+    measure: async (ms) => (await measure(members, loads, { ms, pair: 'zookeeper' })).sample,
+    close: async () => {
+      for (const load of loads) load.close();
+      await group.stop();
+    },
+  };
+}
+
 async function startMembers(
   { entrant, folder }: TrialSetting,
   pair: PairLoad,
@@ -111,14 +126,14 @@ function findPortFlag(pair: PairLoad, placement: Placement, build?: string): str
 
 interface MeasureOptions {
   readonly ms: number;
-  readonly pair: PairLoad;
+  readonly pair: PairLoad | 'zookeeper';
   readonly nodes?: readonly Member[];
   readonly hasDatabases?: boolean;
 }
 
-/** Without `nodes`, the clients run Redlock on all servers. Also returns each server's CPU time. */
+/** Without `nodes`, Redis clients run Redlock on all servers. Also returns each one's CPU time. */
 async function measure(
-  members: readonly Member[],
+  members: readonly Member<Target>[],
   loads: readonly LoadClient[],
   { ms, pair, nodes, hasDatabases = false }: MeasureOptions,
 ): Promise<{ readonly sample: Sample; readonly micros: readonly number[] }> {
@@ -130,7 +145,7 @@ async function measure(
     loads.map((load, at) => {
       const firstClient = at * clientsPerProcess;
       const job = { ports, clients: clientsPerProcess, firstClient, warmupMs: 0, measureMs: ms };
-      if (pair === 'http') return load.measure({ kind: 'http', job });
+      if (pair === 'http' || pair === 'zookeeper') return load.measure({ kind: pair, job });
       return load.measure({ kind: 'quorum', job: { ...job, pair, usesOneAddress, hasDatabases } });
     }),
   );
@@ -148,6 +163,7 @@ async function measure(
     maxMs: highest('maxMs'),
     loadMicros: (sum(results.map((each) => each.generatorCpu)) * 1e6) / perSecond,
     loadCores: highest('generatorCpu'),
+    residentMib: sum(await Promise.all(servers.map(getResidentMib))) / servers.length,
   };
   return { sample, micros };
 }

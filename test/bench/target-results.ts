@@ -44,6 +44,8 @@ export interface Sample {
   /** CPU time of all load processes per operation, and the CPU use of the busiest one in cores. */
   readonly loadMicros?: number;
   readonly loadCores?: number;
+  /** The mean resident memory of the server processes at the end of the measurement. */
+  readonly residentMib?: number;
 }
 export type Figure = keyof Sample;
 
@@ -65,11 +67,19 @@ export function findMedian(
 
 /** Returns the median of the ratios to Redis, each taken within one round. */
 export function findRatio(row: RowResult, name: EntrantName, figure: Figure): number | undefined {
-  const ratios = (row[name] ?? []).flatMap((sample, round) => {
-    const [own, control] = [sample[figure], row.Redis?.[round]?.[figure]];
+  const ratios = ratiosByRound({ samples: row[name] ?? [], controls: row.Redis ?? [] }, figure);
+  return ratios.length === 0 ? undefined : median(ratios);
+}
+
+/** Divides each sample by the control of the same round. */
+export function ratiosByRound(
+  { samples, controls }: Readonly<Record<'samples' | 'controls', readonly Sample[]>>,
+  figure: Figure,
+): readonly number[] {
+  return samples.flatMap((sample, round) => {
+    const [own, control] = [sample[figure], controls[round]?.[figure]];
     return own === undefined || !control ? [] : [own / control];
   });
-  return ratios.length === 0 ? undefined : median(ratios);
 }
 
 /** Compares a row's rate with its target. Returns undefined if Redis wasn't measured. */

@@ -85,6 +85,13 @@ export async function getCpuMs(target: Target): Promise<number> {
   return cpuMs;
 }
 
+/** Returns the resident memory of the process, without collecting its garbage first. */
+export async function getResidentMib({ pid }: Target): Promise<number> {
+  const kib = /^VmRSS:\s+(\d+) kB$/m.exec(await readFile(`/proc/${pid}/status`, 'utf8'))?.[1];
+  if (kib === undefined) throw new Error(`cannot read the resident memory in /proc/${pid}`);
+  return Number(kib) / 1_024;
+}
+
 /** USER_HZ is 100 on every Linux that Node.js runs on. */
 const msPerClockTick = 10;
 

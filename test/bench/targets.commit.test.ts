@@ -3,7 +3,13 @@ import { expect, test, vi } from 'vitest';
 import { repositoryFolder } from '../harness/product.ts';
 import { drawChart } from './chart.ts';
 import { parseOptions } from './options.ts';
-import { failoverHeadline, replaceBlocks, replaceHeadline } from './pages.ts';
+import {
+  failoverHeadline,
+  replaceBlocks,
+  replaceHeadline,
+  replaceZooKeeperHeadline,
+  zooKeeperLines,
+} from './pages.ts';
 import { parseRedisBenchmark } from './redis-benchmark.ts';
 import { findRatio, findVerdict } from './target-results.ts';
 import { warmUp } from './targets.ts';
@@ -64,6 +70,27 @@ test("a report finds the README's figures", () => {
   const readme = readFileSync(`${repositoryFolder()}/README.md`, 'utf8');
   expect(replaceHeadline(readme, 'new')).toContain('## Speed\n\nnew\n[');
   expect(() => replaceHeadline('## Speed\n', 'new')).toThrow('has no figures');
+});
+
+test('--zookeeper --docs measures only the comparison with ZooKeeper', () => {
+  const options = parseOptions(['--zookeeper', '--docs']);
+  expect(options).toMatchObject({ parts: 'zookeeper', writesDocs: true });
+  expect(() => parseOptions(['--zookeeper', '--rows', 'set'])).toThrow('--zookeeper excludes');
+});
+
+test("a report divides Fencepost's rate by ZooKeeper's, and one on Redis keeps that line", () => {
+  const samples = (...rates: number[]) => rates.map((perSecond) => ({ perSecond, cpuMicros: 1 }));
+  const zookeepers = [{ heapMibMax: 64, samples: samples(20, 10, 30) }];
+  const results = {
+    versions: '',
+    single: { nodeCount: 1, fencepost: samples(10, 20, 90), zookeepers },
+    cluster: { nodeCount: 3, fencepost: samples(10, 5, 15), zookeepers },
+  };
+  expect(zooKeeperLines(results)[2]?.at(-1)).toBe('2.00 (0.50 to 3.00)');
+  const readme = readFileSync(`${repositoryFolder()}/README.md`, 'utf8');
+  const written = replaceHeadline(replaceZooKeeperHeadline(readme, results), 'new');
+  expect(written).toContain('2.0 times its rate on one node, and 0.5 times on three.');
+  expect(() => replaceZooKeeperHeadline('', results)).toThrow('has no line');
 });
 
 test('the length of a bar is proportional to its ratio', () => {
