@@ -7,7 +7,7 @@ RUN npm ci
 COPY src src
 RUN npm run build && npm prune --omit=dev
 
-FROM node:26-slim
+FROM node:26-slim AS base
 WORKDIR /opt/fencepost
 COPY package.json LICENSE ./
 COPY bin bin
@@ -26,6 +26,22 @@ RUN printf '%s\n' '#!/bin/sh' \
 # `*` is all IPv4 addresses. `-::` adds those of IPv6, if the system has it.
 ENV NODE_ENV=production FENCEPOST_HOST="* -::" FENCEPOST_HTTP_PORT=8379 FENCEPOST_DATA=/data
 VOLUME /data
+
+# `--target test` stands in for Redis in Testcontainers; see docs/use/local-server.md.
+# It starts as root, and the server then switches to the owner of the data folder.
+FROM base AS test
+COPY deploy/test-image deploy/test-image
+RUN cd deploy/test-image && chmod 755 * \
+  && ln -s "$PWD/redis-server.js" /usr/local/bin/redis-server \
+  && ln -s "$PWD/redis-cli.js" /usr/local/bin/redis-cli
+ENV FENCEPOST_PORT=6379 FENCEPOST_PROTECTED_MODE=no
+WORKDIR /data
+EXPOSE 6379
+ENTRYPOINT ["/opt/fencepost/deploy/test-image/entrypoint.sh"]
+CMD ["redis-server"]
+
+# This stage must be the last one, so that a build without --target doesn't give the test image.
+FROM base
 EXPOSE 7379 8379 9379 17379
 # The user `node`. Kubernetes needs the number to verify that it isn't root.
 USER 1000

@@ -39,7 +39,8 @@ sed -n '/^RUN printf/,/^  && install/p' "$checkout/deploy/Dockerfile" |
   sed 's/^RUN //; s#/usr/local/bin/fencepost#new&#; s#=node#=1000#; s# /data# new/data#' | sh
 tar -C "$old_build" -c --exclude '*.map' bin dist package.json | tar -C old/opt/fencepost -x
 
-variables=$(sed -n 's/^ENV //p' "$checkout/deploy/Dockerfile" | xargs printf ',"%s"')
+variables=$(sed -n '/ AS test$/,/^FROM /d; s/^ENV //p' "$checkout/deploy/Dockerfile" |
+  xargs printf ',"%s"')
 config='{"Entrypoint":["fencepost"],"Cmd":["serve"],"User":"1000","WorkingDir":"/opt/fencepost",
   "Volumes":{"/data":{}},"Env":["PATH=/usr/local/bin:/usr/bin:/opt/node/bin"'$variables']}'
 new=$(layer new)
