@@ -1,4 +1,4 @@
-import { readFileSync } from 'node:fs';
+import { existsSync, readFileSync } from 'node:fs';
 import { expect, test } from 'vitest';
 import { blockWith } from '../harness/manual.ts';
 import { repositoryFolder } from '../harness/product.ts';
@@ -9,6 +9,7 @@ import { paths, quote, shell } from './host.ts';
 
 const guest = new Guest({ number: 9, memoryMb: 4000 });
 const compose = 'docker compose -f deploy/compose.yaml';
+const testcontainers = `${repositoryFolder()}/test/guests/testcontainers`;
 /** Each call of `docker` slows down the containers that are starting. */
 const rarely = { interval: 10_000, timeout: 600_000 };
 const everyMode = {
@@ -20,6 +21,8 @@ const everyMode = {
 };
 
 test('the guest has Docker, a base image and a clone', async () => {
+  const advice = `run "npm ci" in ${testcontainers}`;
+  expect(existsSync(`${testcontainers}/node_modules`), advice).toBe(true);
   await guest.boot();
   await shell(`tar -cf slim.tar -C ${paths.slim} .`);
   await shell(
@@ -36,7 +39,7 @@ test('the guest has Docker, a base image and a clone', async () => {
 // User Mode Linux maps each page separately, so the compiler exceeds the host's vm.max_map_count.
 test("the Dockerfile's first stage runs in a chroot of the base image", async () => {
   const dockerfile = readFileSync(`${repositoryFolder()}/deploy/Dockerfile`, 'utf8');
-  const [, first = '', last = ''] = dockerfile.split(/^(?=FROM )/m);
+  const [, first = '', ...others] = dockerfile.split(/^(?=FROM )/m);
   const script = first
     .replace(/^FROM .*/, '')
     .replace(/^WORKDIR (.*)/gm, 'mkdir $1; cd $1')
@@ -50,7 +53,7 @@ test("the Dockerfile's first stage runs in a chroot of the base image", async ()
     tar -C stage -cf build.tar build`);
   await inClone(
     `cp ${inGuest(paths.run)}/build.tar .; cat > deploy/Dockerfile`,
-    `FROM scratch AS build\nADD build.tar /\n${last}`,
+    `FROM scratch AS build\nADD build.tar /\n${others.join('')}`,
   );
 });
 
@@ -72,6 +75,34 @@ test('a lock survives docker stop and docker start', async () => {
   await inClone('docker start fencepost');
   await expectKept(token);
   await inClone('docker rm --force fencepost');
+});
+
+test("the manual's test takes a lock through the Redis module of Testcontainers", async () => {
+  const page = '../use/local-server';
+  await inClone(blockWith('--target test', page));
+  await shell(`cp -a ${quote(testcontainers)} .; cat > testcontainers/lock.test.mjs`, {
+    input: blockWith('RedisContainer', page),
+  });
+  // Ryuk, which removes forgotten containers, would need an image from a registry.
+  const output = await guest.run(`cd ${inGuest(paths.run)}/testcontainers
+    TESTCONTAINERS_RYUK_DISABLED=true DEBUG=testcontainers:containers node lock.test.mjs 2>&1`);
+  expect(output).toContain('pass 1');
+  expect(output).toContain('open to everyone who can reach port 6379');
+});
+
+test("the test image answers .NET's probe, doesn't serve as root, and stops cleanly", async () => {
+  await inClone('docker run --detach --name probed fencepost-test');
+  await expect.poll(() => inClone('docker exec probed redis-cli ping'), rarely).toBe('PONG\n');
+  expect(await inClone('docker exec probed cat /proc/1/status')).toMatch(/^Uid:\s1000\s/m);
+  await inClone('docker stop probed');
+  expect(await inClone('docker wait probed; docker rm probed')).toBe('0\nprobed\n');
+});
+
+test("the default image has neither the test image's port nor its settings", async () => {
+  const [{ Config: config }] = JSON.parse(await inClone('docker image inspect fencepost'));
+  expect(Object.keys(config.ExposedPorts).join()).toBe('17379/tcp,7379/tcp,8379/tcp,9379/tcp');
+  expect(config.Env.join()).not.toMatch(/FENCEPOST_(PORT|PROTECTED_MODE)/);
+  expect(config).toMatchObject({ User: '1000', Entrypoint: ['fencepost'] });
 });
 
 test('Compose builds the image, and creates a cluster', async () => {
