@@ -15,7 +15,7 @@ COPY dashboard dashboard
 COPY --from=build /build/node_modules node_modules
 COPY --from=build /build/dist dist
 # A Kubernetes service named fencepost-http replaces FENCEPOST_HTTP_PORT with its URL.
-# Without the flag, V8 sizes its young generation by the container; see docs/operate/sizing.md.
+# Without the flag, V8 sizes its young generation by the container, which wastes memory.
 RUN printf '%s\n' '#!/bin/sh' \
   'case $FENCEPOST_HTTP_PORT in tcp://*) FENCEPOST_HTTP_PORT=8379 ;; esac' \
   'export NODE_OPTIONS="--max-semi-space-size=16 $NODE_OPTIONS"' \

@@ -268,6 +268,7 @@ function sizingBlock(results: TargetResults): string {
     ['set', 'one node'],
     ['leader', 'three nodes, clients on the leader'],
     ['cluster', 'three nodes, clients on all nodes'],
+    ['list', 'three nodes, a Redlock list'],
   ] as const;
   const lines = layouts.map(([name, label]) => {
     const commandsPerOperation = name === 'set' ? 1 : 2;

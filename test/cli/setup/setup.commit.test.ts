@@ -53,9 +53,15 @@ test("all files are private, and the nodes get neither the CA's key nor a passwo
 test("the installers get this version's Linux archives instead of the npm archive", async () => {
   write('fencepost-0.0.1-linux-x64.tar.gz', 'old');
   expect(await setUp(folder, [], {})).toContain(`contain fencepost-${fencepostVersion}.tgz.`);
-  for (const name of ['x64', 'arm64']) write(`fencepost-${fencepostVersion}-linux-${name}.tar.gz`, name);
+  for (const name of ['x64', 'arm64'])
+    write(`fencepost-${fencepostVersion}-linux-${name}.tar.gz`, name);
   await setUp(folder, [], {});
-  expect(names().filter((name) => /^node-1.*gz$/.test(name)).map(read).sort()).toEqual(['arm64', 'x64']);
+  expect(
+    names()
+      .filter((name) => /^node-1.*gz$/.test(name))
+      .map(read)
+      .sort(),
+  ).toEqual(['arm64', 'x64']);
 });
 
 test('the history.json of 0.7.0 keeps its content', async () => {
