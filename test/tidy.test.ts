@@ -187,11 +187,12 @@ describe.each(checkedRules)('$sentence', ({ rule, flagged, passed }) => {
 
 describe('the package', () => {
   const manifest = JSON.parse(readFileSync(`${root}/package.json`, 'utf8')) as PackageManifest;
-  const tools = readSourceFiles(root, [...folders, 'bin', 'dashboard']);
+  const tools = readSourceFiles(root, [...folders, 'dashboard']);
   const configuration = sourceFileOf('vitest.config.ts', "import 'vitest/config';");
+  const packager = sourceFileOf('bin/package.js', readFileSync(`${root}/bin/package.js`, 'utf8'));
 
   test('uses all direct dependencies', () => {
-    expect(unusedDependencies(manifest, [...tools, configuration])).toEqual([]);
+    expect(unusedDependencies(manifest, [...tools, configuration, packager])).toEqual([]);
   });
 
   test('negative control: an unused dependency is found', () => {

@@ -25,7 +25,7 @@ export async function readCommandLineSurface(checkout: string): Promise<string[]
   const folder = join(checkout, 'dist/cli');
   const variables = readdirSync(folder, { recursive: true, encoding: 'utf8' })
     .filter((name) => name.endsWith('.js'))
-    .flatMap((name) => readFileSync(join(folder, name), 'utf8').match(/FENCEPOST_\w+/g) ?? []);
+    .flatMap((name) => readFileSync(join(folder, name), 'utf8').match(/\bFENCEPOST_\w+/g) ?? []);
   const items = await runInCheckout(checkout, listCommands);
   return [...items, ...variables.map((name) => `env ${name}`)];
 }
