@@ -5,10 +5,14 @@
 # variables and drops others. The copy has several parts, because Linux limits a variable's size.
 # The last part is only padding, so that an empty environment has a copy too.
 count=0
-for part in $({ command -p base64 -w 100000 && echo =; } 2> /dev/null < /proc/self/environ); do
-  export "_FENCEPOST_ENVIRONMENT_$count=$part"
-  count=$((count + 1))
-done
+case " $* " in *' run '*)
+  # An inherited option for tracing would log the secrets in the environment.
+  set +x
+  for part in $({ command -p base64 -w 100000 && echo =; } 2> /dev/null < /proc/self/environ); do
+    export "_FENCEPOST_ENVIRONMENT_$count=$part"
+    count=$((count + 1))
+  done
+esac
 unset "_FENCEPOST_ENVIRONMENT_$count"
 
 # NODE_OPTIONS may be meant for another program, or for another version of Node.js. Only a heap size

@@ -15,6 +15,8 @@ etc=/etc/fencepost
 variables=/etc/fencepost.env
 # Holds the unpacked Linux archives. /opt/fencepost is a link to one of them, or to npm's folder.
 releases=/opt/fencepost-releases
+# The folder of the program that the node should run.
+program=/opt/fencepost
 command_link=/usr/local/bin/fencepost
 member_file=/var/lib/fencepost-machine/member
 # Exists from a change until the restart, so that a second run completes an interrupted one.
@@ -25,7 +27,7 @@ override='To install anyway, which can stop all locking, first run "sudo systemc
 main() {
   case $* in '' | --no-start | --check) ;; *) fail 'use --no-start, --check or no option' ;; esac
   check_machine
-  if uses_npm; then check_npm; else unpack; fi
+  if uses_npm; then check_npm; else check_node_options; unpack; fi
   check_address
   check_edits
   previous=$(current_program)
@@ -72,14 +74,23 @@ check_npm() {
       "Install them, or $(archive_advice)."
 }
 
+check_node_options() {
+  options=$(grep -s '^[[:space:]]*NODE_OPTIONS=' $variables | tail -n 1 | tr -d "\"'\r")
+  for option in ${options#*=}; do
+    echo "$option" | grep -Eqx -- '--max.(old.space.size=[1-9][0-9]{2,6}|semi.space.size=16)' ||
+      fail "the Linux archive would ignore $option in $variables. Remove it from NODE_OPTIONS," \
+        "or leave only the npm archive in the workstation's folder."
+  done
+}
+
 # Tries the new program before anything depends on it.
 unpack() {
-  archive=fencepost-linux-$(architecture).tar.gz program=/opt/fencepost
+  archive=fencepost-linux-$(architecture).tar.gz
   case " $archives " in
     *" $archive "*) ;;
     *) fail "no archive is for this machine's processor; $(archive_advice)" ;;
   esac
-  if ! has_program; then
+  if ! has_program || ! is_complete $program; then
     need tar gzip
     mkdir -p $releases
     program=$(mktemp -d "$releases/$version-XXXXXX")
@@ -279,7 +290,7 @@ fetch() { curl --silent --insecure --globoff --noproxy '*' --max-time 3 "$1"; }
 is_ready() { [ "$(get "$1/readyz")" = ok ]; }
 is_any_other_ready() { for other in $others; do is_ready "$other" && return; done; false; }
 is_running() { systemctl is-active --quiet fencepost; }
-has_program() { sha256sum < "$archive" | cmp -s - /opt/fencepost/archive.sha256; }
+has_program() { sha256sum < "$archive" | cmp -s - "$program/archive.sha256"; }
 current_program() { readlink /opt/fencepost || true; }
 is_complete() { (cd "$1" && sha256sum -c SHA256SUMS > /dev/null); }
 uses_npm() { [ "$archives" = fencepost.tgz ]; }

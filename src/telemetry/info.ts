@@ -16,7 +16,7 @@ import {
   isSerious,
 } from '../policies/doctor/finding.ts';
 import type { ErrorReply, RefusalReason } from '../resp/reply.ts';
-import { fencepostVersion } from './version.ts';
+import { archiveChecksum, fencepostVersion } from './version.ts';
 
 export interface InfoSources {
   readonly config: Config;
@@ -100,6 +100,7 @@ function serverFields(sources: InfoSources, mode: RedisMode): Fields {
     redis_version: config.text('redis-version'),
     redis_mode: mode,
     fencepost_version: fencepostVersion,
+    archive_sha256: archiveChecksum,
     nodejs_version: process.versions.node,
     os: `${type()} ${release()} ${arch()}`,
     arch_bits: 64,

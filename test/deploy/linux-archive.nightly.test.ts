@@ -53,11 +53,26 @@ describe.skipIf(cannotRun)('the Linux archive', slow, () => {
     expect(await site.on(1, '/usr/local/bin/fencepost --version')).toContain(fencepostVersion);
   });
 
+  test('replaces a damaged release', async () => {
+    await site.on(1, 'rm /opt/fencepost/runtime/node');
+    expect(await install()).toMatch(/installing the program.*matches this folder/s);
+  });
+
+  test('refuses to drop an option of Node.js', async () => {
+    const options = `NODE_OPTIONS='"--max-old-space-size=2048 --tls-min-v1.3"'`;
+    await site.on(1, `echo ${options} >> /etc/fencepost.env`);
+    await expect(install()).rejects.toThrow('would ignore --tls-min-v1.3 in');
+    await site.on(1, 'sed -i /NODE_OPTIONS/d /etc/fencepost.env');
+  });
+
   test('changes nothing if it is the same, damaged, too old or for another processor', async () => {
     const before = await state();
     await install();
     await site.paste(`truncate -s 1M ${linuxArchive}`);
     await expect(install()).rejects.toThrow("can't unpack");
+    await expect(site.asAdmin('fencepost cluster apply --wait 1s')).rejects.toThrow(
+      'another archive',
+    );
     site.writeArchive('/missing');
     await expect(install()).rejects.toThrow("doesn't run on this machine");
     site.writeArchive(await buildRelease(lastRelease));

@@ -1,3 +1,4 @@
+import { createHash } from 'node:crypto';
 import fs from 'node:fs';
 import { basename, dirname, join } from 'node:path';
 import { fileURLToPath } from 'node:url';
@@ -9,14 +10,10 @@ export const packageFolder: string = fileURLToPath(new URL('../../..', import.me
 
 const npmArchive = `fencepost-${fencepostVersion}.tgz`;
 
-/**
- * Returns the names of the archives for the installers: the folder's Linux archives, or else its
- * npm archive. If the folder has none of this version, packs the running program into it.
- */
+/** Returns the archives for the installers. If the folder has none, packs the running program. */
 export function chooseArchives(draft: Draft): readonly string[] {
-  const forLinux = ['x64', 'arm64'].map(linuxArchive).filter((name) => draft.has(name));
-  if (forLinux.length > 0) return forLinux;
-  if (draft.has(npmArchive)) return [npmArchive];
+  const present = presentArchives(draft);
+  if (present.length > 0) return present;
   const name = packProgram(draft.scratch);
   draft.write(name, fs.readFileSync(join(draft.scratch, name)));
   return [name];
@@ -25,6 +22,18 @@ export function chooseArchives(draft: Draft): readonly string[] {
 /** Without the version, a new copy on a machine replaces the old one. */
 export function nameInInstaller(archive: string): string {
   return archive.replace(`-${fencepostVersion}`, '');
+}
+
+export function archiveChecksums(draft: Draft): readonly string[] {
+  return presentArchives(draft).map((name) =>
+    createHash('sha256').update(draft.read(name)).digest('hex'),
+  );
+}
+
+/** Returns the folder's Linux archives of this version, or else its npm archive. */
+function presentArchives(draft: Draft): readonly string[] {
+  const forLinux = ['x64', 'arm64'].map(linuxArchive).filter((name) => draft.has(name));
+  return forLinux.length === 0 && draft.has(npmArchive) ? [npmArchive] : forLinux;
 }
 
 function linuxArchive(architecture: string): string {

@@ -146,12 +146,14 @@ const installAdvice = 'run "fencepost cluster setup" and the commands that it pr
 export function nodeDifferences(target: Target, view: NodeView): readonly string[] {
   const { id, host } = view.member;
   if (view.kind !== 'report') return [`node ${id} at ${host}: ${view.reason}`];
-  const { status, settings, fingerprint } = view;
+  const { status, settings, fingerprint, checksum } = view;
   const differences = status.usersWarning ? [`${status.usersWarning}, or ${installAdvice}`] : [];
   if (status.state !== 'ok') differences.push(`the cluster's state is: ${status.state}`);
   const { version = fencepostVersion } = status.nodes.find((node) => node.id === status.node) ?? {};
   if (version !== fencepostVersion) {
     differences.push(`node ${id} runs ${version}, not ${fencepostVersion}; ${installAdvice}`);
+  } else if (checksum && target.checksums.length > 0 && !target.checksums.includes(checksum)) {
+    differences.push(`node ${id} runs another archive than the folder's; ${installAdvice}`);
   } else if (target.fingerprint !== undefined && fingerprint !== target.fingerprint) {
     differences.push(`node ${id} doesn't report the folder's certificates; ${installAdvice}`);
   }

@@ -18,6 +18,8 @@ export interface NodeReport {
   readonly status: ClusterStatus;
   readonly settings: ReadonlyMap<string, unknown>;
   readonly fingerprint: string | undefined;
+  /** That of the program's archive; undefined if no installer has installed the program. */
+  readonly checksum: string | undefined;
   /** The lines of ACL LIST; undefined if a partition has no leader. */
   readonly users: readonly string[] | undefined;
 }
@@ -93,12 +95,13 @@ async function viewOf(member: Member, connection: Connection): Promise<NodeView>
   }
   if (status.node !== String(member.id)) throw new Error(`node ${status.node} is running there`);
   const settings = new Map(readPairs(await connection.send(['CONFIG', 'GET', '*'])));
-  const [, fingerprint] =
-    /^tls_fingerprint:(\w+)/m.exec(String(await connection.send(['INFO']))) ?? [];
+  const info = String(await connection.send(['INFO']));
+  const [, fingerprint] = /^tls_fingerprint:(\w+)/m.exec(info) ?? [];
+  const [, checksum] = /^archive_sha256:(\w+)/m.exec(info) ?? [];
   const hasLeaders = status.partitions.every(({ leader }) => leader !== '0');
   const list = hasLeaders ? await connection.sendForBytes(['ACL', 'LIST']) : undefined;
   const users = Array.isArray(list)
     ? list.map((line: Buffer) => line.toString('latin1'))
     : undefined;
-  return { kind: 'report', member, status, settings, fingerprint, users };
+  return { kind: 'report', member, status, settings, fingerprint, checksum, users };
 }

@@ -4,6 +4,7 @@ import { describeUsers } from '../../commands/users/users.ts';
 import { fingerprintOf } from '../../config/pem-files.ts';
 import { readPasswordFile } from '../../config/secret-files.ts';
 import { readTlsFiles } from '../connection-options.ts';
+import { archiveChecksums } from './archives.ts';
 import { type Draft, refusal } from './draft.ts';
 import { addToHistory, type History, readHistory } from './history.ts';
 import { type Member, membersOf, peersOf } from './members.ts';
@@ -22,6 +23,8 @@ export interface Target {
   readonly userRules: readonly string[];
   /** Undefined if the folder doesn't provide the certificates. */
   readonly fingerprint: string | undefined;
+  /** Archives of the same version can differ, for example by a security update of Node.js. */
+  readonly checksums: readonly string[];
   /** Has only the folder's present version. */
   readonly current: History;
   readonly history: History;
@@ -67,6 +70,7 @@ export function readTarget(draft: Draft, flags: ApplyFlags): Target {
     settings: comparedSettings(settings),
     userRules: users === undefined ? [] : describeUsers(users.first),
     fingerprint: cert && ca && fingerprintOf(readTlsFiles({ cert, key, cacert: ca })),
+    checksums: archiveChecksums(draft),
     current,
     history,
     port: config.number('tls-port') || config.number('port'),
