@@ -8,7 +8,7 @@ count=0
 case " $* " in *' run '*)
   # An inherited option for tracing would log the secrets in the environment.
   set +x
-  for part in $({ command -p base64 -w 100000 && echo =; } 2> /dev/null < /proc/self/environ); do
+  for part in $({ command -p base64 -w 100000 && echo '='; } 2> /dev/null < /proc/self/environ); do
     export "_FENCEPOST_ENVIRONMENT_$count=$part"
     count=$((count + 1))
   done

@@ -30,7 +30,7 @@ main() {
   if uses_npm; then check_npm; else check_node_options; unpack; fi
   check_address
   check_edits
-  previous=$(current_program)
+  previous=$(readlink -f /opt/fencepost || true)
   if [ "$*" != --no-start ] && is_running; then check_running_node; fi
   [ "$*" != --check ] || return 0
   old_port=$(grep -s . $outdated || installed_port)
@@ -75,8 +75,12 @@ check_npm() {
 }
 
 check_node_options() {
-  options=$(grep -s '^[[:space:]]*NODE_OPTIONS=' $variables | tail -n 1 | tr -d "\"'\r")
-  for option in ${options#*=}; do
+  # The value can continue on further lines, up to the next variable.
+  options=$(grep -sv '^[[:space:]]*[#;]' $variables | tr -d '"\047\r\134' | awk '
+    /^[ \t]*[A-Za-z_][A-Za-z_0-9 \t]*=/ { if (inside = sub(/^[ \t]*NODE_OPTIONS[ \t]*=/, "")) value = "" }
+    inside { value = value " " $0 }
+    END { print value }')
+  for option in $options; do
     echo "$option" | grep -Eqx -- '--max.(old.space.size=[1-9][0-9]{2,6}|semi.space.size=16)' ||
       fail "the Linux archive would ignore $option in $variables. Remove it from NODE_OPTIONS," \
         "or leave only the npm archive in the workstation's folder."
@@ -90,7 +94,7 @@ unpack() {
     *" $archive "*) ;;
     *) fail "no archive is for this machine's processor; $(archive_advice)" ;;
   esac
-  if ! has_program || ! is_complete $program; then
+  if ! has_program || [ ! -x $program/runtime/node ] || ! is_complete $program; then
     need tar gzip
     mkdir -p $releases
     program=$(mktemp -d "$releases/$version-XXXXXX")
@@ -197,9 +201,10 @@ discard_unused_program() {
   rmdir $releases 2> /dev/null || true
 }
 
-# The previous release stays, because a job of "fencepost run" may still use it.
+# The previous release stays, because a job of "fencepost run" may still use it. A run
+# that installs no other archive deletes nothing.
 remove_old_releases() {
-  [ -d $releases ] && [ "$previous" != "$(current_program)" ] || return 0
+  [ -d $releases ] && ! cmp -s "$previous/archive.sha256" /opt/fencepost/archive.sha256 || return 0
   for name in $(ls $releases | grep -Ex '[0-9.]+-[[:alnum:]]{6}'); do
     [ "$releases/$name" -ef /opt/fencepost ] || [ "$releases/$name" -ef "$previous" ] ||
       rm -rf "${releases:?}/$name"
@@ -291,7 +296,6 @@ is_ready() { [ "$(get "$1/readyz")" = ok ]; }
 is_any_other_ready() { for other in $others; do is_ready "$other" && return; done; false; }
 is_running() { systemctl is-active --quiet fencepost; }
 has_program() { sha256sum < "$archive" | cmp -s - "$program/archive.sha256"; }
-current_program() { readlink /opt/fencepost || true; }
 is_complete() { (cd "$1" && sha256sum -c SHA256SUMS > /dev/null); }
 uses_npm() { [ "$archives" = fencepost.tgz ]; }
 architecture() { uname -m | sed 's/x86_64/x64/; s/aarch64/arm64/'; }

@@ -41,7 +41,7 @@ jobs:
             sha256sum --check --ignore-missing SHASUMS256.txt
             (cd "$GITHUB_WORKSPACE" && npm run package -- --node "$RUNNER_TEMP/$file")
           done
-      - run: tar -xzf fencepost-*-x64.tar.gz -C "$RUNNER_TEMP" && "$RUNNER_TEMP"/fencepost-*-x64/bin/fencepost demo
+      - run: tar -xzf fencepost-*-x64.tar.gz -C "$RUNNER_TEMP" && "$RUNNER_TEMP/fencepost-${GITHUB_REF_NAME#v}-linux-x64/bin/fencepost" demo
       - run: docker build -t "fencepost:${GITHUB_REF_NAME#v}" -f deploy/Dockerfile .
       - run: docker run --rm "fencepost:${GITHUB_REF_NAME#v}" --version
       - run: docker save -o "fencepost-image-${GITHUB_REF_NAME#v}.tar" "fencepost:${GITHUB_REF_NAME#v}"

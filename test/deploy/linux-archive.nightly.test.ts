@@ -58,11 +58,16 @@ describe.skipIf(cannotRun)('the Linux archive', slow, () => {
     expect(await install()).toMatch(/installing the program.*matches this folder/s);
   });
 
-  test('refuses to drop an option of Node.js', async () => {
-    const options = `NODE_OPTIONS='"--max-old-space-size=2048 --tls-min-v1.3"'`;
-    await site.on(1, `echo ${options} >> /etc/fencepost.env`);
+  test.for([
+    'NODE_OPTIONS="--max-old-space-size=2048 --tls-min-v1.3"\r',
+    ' NODE_OPTIONS = --max-old-space-size=2048 \\\n  --tls-min-v1.3',
+  ])('refuses to drop an option of %j', async (line) => {
+    await site.on(1, `cp /etc/fencepost.env saved; printf '%s\\n' '${line}' >> /etc/fencepost.env`);
     await expect(install()).rejects.toThrow('would ignore --tls-min-v1.3 in');
-    await site.on(1, 'sed -i /NODE_OPTIONS/d /etc/fencepost.env');
+    await site.on(
+      1,
+      '(echo NODE_OPTIONS=--max-old-space-size=2048; cat saved) > /etc/fencepost.env',
+    );
   });
 
   test('changes nothing if it is the same, damaged, too old or for another processor', async () => {

@@ -129,7 +129,7 @@ test('the printed commands revoke leaked passwords, under load', async () => {
   }
   await workers.untilUsed();
   expect(workers.problems).toEqual([]);
-  expect(workers.errorCount).toBe(0);
+  expect(workers.errors).toEqual([]);
 });
 
 test('eight commands replace two lost machines, and grant no held lock early', async () => {
@@ -214,7 +214,7 @@ async function upgrade(lock: string): Promise<void> {
   }
   await expectKept(lock, token);
   expect(workers.problems).toEqual([]);
-  expect(workers.errorCount).toBe(0);
+  expect(workers.errors).toEqual([]);
   console.log({ jobCount: workers.jobCount });
 }
 

@@ -8,7 +8,7 @@ import { elapse } from '../harness/elapse.ts';
 export class Workers {
   readonly problems: string[] = [];
   jobCount = 0;
-  errorCount = 0;
+  readonly errors: string[] = [];
   readonly #client: FencepostClient;
   readonly #loops: readonly Promise<void>[];
   #isRunning = true;
@@ -57,8 +57,8 @@ export class Workers {
   }
 
   #call(command: string, ...args: string[]): Promise<unknown> {
-    return this.#client.call(command, ...args).catch(() => {
-      this.errorCount += 1;
+    return this.#client.call(command, ...args).catch((failure) => {
+      this.errors.push(`${new Date().toISOString()} ${command}: ${failure}`);
       return null;
     });
   }
