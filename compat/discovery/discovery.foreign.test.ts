@@ -69,11 +69,15 @@ describe.skipIf(targetKind !== 'fencepost' || !canCutLinks)('finding a healthy n
       console.log(`longest gaps: ${gaps.join(', ')}`);
       for (const worker of workers)
         expectRealTimeBelow(worker.longestGapMs(faultMs), worker.gapMsMax);
-      const released = new Set(workers.flatMap(({ releasedKeys }) => releasedKeys));
+      const released = new Map(
+        workers.flatMap(({ name, releasedKeys }) => releasedKeys.map((key) => [key, name])),
+      );
       // One EXISTS can't name the keys of several partitions.
       const held = (await group.ask(2, 'KEYS', '*')) as string[];
-      const lost = held.filter((key) => released.has(key));
-      expect(lost).toEqual([]);
+      const lost = held
+        .filter((key) => released.has(key))
+        .map(async (key) => [released.get(key), await group.ask(2, 'KHISTORY', key)]);
+      expect(await Promise.all(lost)).toEqual([]);
     },
   );
 });

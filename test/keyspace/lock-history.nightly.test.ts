@@ -86,9 +86,11 @@ test('the end of a minimum hold counts as a release, unless the lease was much l
   keyspace.setTime({ nowMs: 1, horizonMs: 1 });
   keyspace.put(0, 'kept', 'me:hold-at-least-60000ms', 60_000);
   keyspace.put(0, 'crashed', 'me:hold-at-least-1000ms', 60_000);
+  keyspace.seal(1);
+  keyspace.commit(1, 1);
   keyspace.setTime({ nowMs: 60_010, horizonMs: 60_010 });
   keyspace.expireDue(10, 10_000);
-  keyspace.seal(1);
-  keyspace.commit(1, 60_010);
+  keyspace.seal(2);
+  keyspace.commit(2, 60_010);
   expect(keyspace.history.counts.events).toMatchObject({ released: 1, expired: 1 });
 });

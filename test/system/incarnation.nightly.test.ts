@@ -48,6 +48,8 @@ test("a peer that was cut off doesn't grant an incarnation twice", async () => {
   const five = await NodeGroup.start({ nodeCount: 5, partitionCount: 1 });
   group = five;
   const begin = async (id: number) => await five.start(id);
+  // Node 4 can only answer a claim once it knows the members.
+  expect((await five.runClusterCommand(4, 'status', '--wait')).code).toBe(0);
   five.server(4).signal('SIGSTOP');
   await five.end(5, 'SIGKILL');
   await rm(five.place(5).folder, { recursive: true });

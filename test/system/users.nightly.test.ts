@@ -64,7 +64,8 @@ test('a node that starts without a majority refuses clients without a password',
   for (const id of [1, 2, 3]) await group.end(id, 'SIGKILL');
   // Alone, node 3 can't know which users are committed.
   await group.start(3);
-  expect(await group.ask(3, 'PING')).toBe('PONG');
+  // PING needs the password if that change has reached the log of node 3.
+  expect(String(await group.ask(3, 'PING'))).toMatch(/PONG|NOAUTH/);
   for (const command of [['CONFIG', 'GET', 'dir'], ['SHUTDOWN'], ['KLOCK', 'a', 'me', '1000']]) {
     expect(String(await group.ask(3, ...command))).toMatch(/NOAUTH|CLUSTERDOWN/);
   }
