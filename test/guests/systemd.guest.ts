@@ -204,6 +204,7 @@ async function upgrade(lock: string): Promise<void> {
   const before = await runtimes();
   const token = await acquire(lock);
   const workers = startWorkers();
+  workers.expectsRestarts = true;
   for (const step of [2, 3, 4, 5]) {
     await onWorkstation(blocksOf(step, 'upgrade').join(''));
     await workers.untilUsed();

@@ -9,6 +9,8 @@ export class Workers {
   readonly problems: string[] = [];
   jobCount = 0;
   readonly errors: string[] = [];
+  /** A restart closes the connection, and `call` doesn't repeat the commands in flight. */
+  expectsRestarts = false;
   readonly #client: FencepostClient;
   readonly #loops: readonly Promise<void>[];
   #isRunning = true;
@@ -57,7 +59,11 @@ export class Workers {
   }
 
   #call(command: string, ...args: string[]): Promise<unknown> {
-    return this.#client.call(command, ...args).catch((failure) => {
+    const call = () => this.#client.call(command, ...args);
+    const reply = call().catch((failure) =>
+      this.expectsRestarts && failure.code === 'NO_REPLY' ? call() : Promise.reject(failure),
+    );
+    return reply.catch((failure) => {
       this.errors.push(`${new Date().toISOString()} ${command}: ${failure}`);
       return null;
     });
