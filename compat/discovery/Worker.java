@@ -13,6 +13,7 @@ import org.redisson.config.Config;
 /** A Redisson or Lettuce worker for workers.ts, which describes its interface. */
 public final class Worker {
   private static final int REDISSON_DEFAULT_TIMEOUT_MS = 3_000;
+  private static final int REDISSON_RETRY_DELAY_MS_MIN = 500;
 
   public static void main(String[] args) throws Exception {
     var addresses = args[2].split(",");
@@ -60,8 +61,13 @@ public final class Worker {
     var client = Redisson.create(config);
     return key -> {
       var lock = client.getLock(key);
+      var startMs = System.currentTimeMillis();
       if (!lock.tryLock()) return false;
+      // Redisson resends an acquisition that got no reply, and both can count, as on Redis.
+      var mayBeResent = System.currentTimeMillis() - startMs >= REDISSON_RETRY_DELAY_MS_MIN;
+      var isHeldTwice = mayBeResent && lock.getHoldCount() > 1;
       lock.unlock();
+      if (isHeldTwice) throw new IllegalStateException("one tryLock has counted twice");
       return true;
     };
   }
