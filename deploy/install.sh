@@ -94,7 +94,7 @@ unpack() {
     *" $archive "*) ;;
     *) fail "no archive is for this machine's processor; $(archive_advice)" ;;
   esac
-  if ! has_program || [ ! -x $program/runtime/node ] || ! is_complete $program; then
+  if ! has_program || ! is_executable $program || ! is_complete $program; then
     need tar gzip
     mkdir -p $releases
     program=$(mktemp -d "$releases/$version-XXXXXX")
@@ -201,10 +201,11 @@ discard_unused_program() {
   rmdir $releases 2> /dev/null || true
 }
 
-# The previous release stays, because a job of "fencepost run" may still use it. A run
-# that installs no other archive deletes nothing.
+# The previous release stays, because a job of "fencepost run" may still use it. A repair
+# deletes nothing: it finds the same archive installed, or an installation that didn't finish.
 remove_old_releases() {
-  [ -d $releases ] && ! cmp -s "$previous/archive.sha256" /opt/fencepost/archive.sha256 || return 0
+  [ -d $releases ] && [ -s "$previous/archive.sha256" ] &&
+    ! cmp -s "$previous/archive.sha256" /opt/fencepost/archive.sha256 || return 0
   for name in $(ls $releases | grep -Ex '[0-9.]+-[[:alnum:]]{6}'); do
     [ "$releases/$name" -ef /opt/fencepost ] || [ "$releases/$name" -ef "$previous" ] ||
       rm -rf "${releases:?}/$name"
@@ -297,6 +298,7 @@ is_any_other_ready() { for other in $others; do is_ready "$other" && return; don
 is_running() { systemctl is-active --quiet fencepost; }
 has_program() { sha256sum < "$archive" | cmp -s - "$program/archive.sha256"; }
 is_complete() { (cd "$1" && sha256sum -c SHA256SUMS > /dev/null); }
+is_executable() { [ -x "$1/bin/fencepost" ] && [ -x "$1/runtime/node" ]; }
 uses_npm() { [ "$archives" = fencepost.tgz ]; }
 architecture() { uname -m | sed 's/x86_64/x64/; s/aarch64/arm64/'; }
 need() { for tool; do command -v "$tool" > /dev/null || fail "$tool is missing; install it first"; done; }

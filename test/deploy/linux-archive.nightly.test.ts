@@ -53,10 +53,16 @@ describe.skipIf(cannotRun)('the Linux archive', slow, () => {
     expect(await site.on(1, '/usr/local/bin/fencepost --version')).toContain(fencepostVersion);
   });
 
-  test('replaces a damaged release', async () => {
-    await site.on(1, 'rm /opt/fencepost/runtime/node');
-    expect(await install()).toMatch(/installing the program.*matches this folder/s);
-  });
+  test.for(['rm runtime/node', 'chmod -x bin/fencepost', 'rm archive.sha256'])(
+    'replaces a release after %j, and deletes none',
+    async (damage) => {
+      const releases = async () => (await site.on(1, 'ls /opt/fencepost-releases')).split('\n');
+      const before = await releases();
+      await site.on(1, `cd /opt/fencepost && ${damage}`);
+      expect(await install()).toMatch(/installing the program.*matches this folder/s);
+      expect(await releases()).toEqual(expect.arrayContaining(before));
+    },
+  );
 
   test.for([
     'NODE_OPTIONS="--max-old-space-size=2048 --tls-min-v1.3"\r',
