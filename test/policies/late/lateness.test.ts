@@ -28,6 +28,10 @@ const read = script(`
   redis.call('set', '{k}:a:rwlock_timeout:' .. count, 1, 'px', 60000)
   redis.call('pexpire', 'k', 60000)`);
 
+const otherRead = script(`
+  redis.call('hincrby', 'k', 'b', 1)
+  redis.call('pexpire', 'k', 60000)`);
+
 const endRead = script(`
   local count = redis.call('hincrby', 'k', 'a', -1)
   redis.call('del', '{k}:a:rwlock_timeout:' .. count + 1)
@@ -278,6 +282,23 @@ const rows: Record<string, Record<string, Story>> = {
       delayedToo: [endRead],
       replies: [1, 1, 0],
       leaves: free,
+    },
+    'a read unlock counts after another reader has joined': {
+      ...waits,
+      before: [read],
+      delayed: [endRead],
+      meanwhile: [otherRead],
+      replies: [0],
+      leaves: ['HKEYS k', ['b']],
+    },
+    // Redis would run it: docs/reference/rare-cases.md#a-reentrant-lock-loses-a-late-unlock.
+    'a read unlock is refused after both another reader and a renewal': {
+      ...waits,
+      before: [read],
+      delayed: [endRead],
+      meanwhile: [otherRead, 'PEXPIRE k 90000', 'PEXPIRE {k}:a:rwlock_timeout:1 90000'],
+      replies: [OVERTAKEN],
+      leaves: holds(1),
     },
     'a read unlock leaves a lease with a new token': {
       before: [read],
