@@ -26,6 +26,9 @@ const pingMs = 5_000;
 /** The number of locks whose latest events are remembered. */
 const lockCountMax = 10_000;
 
+const DISCONNECTED = 'fencepost: lost the connection; trying again until a node answers\n';
+const RECONNECTED = 'fencepost: watching again; events since the interruption may be missing\n';
+
 /** `fencepost watch`: prints the events of locks as they happen, until it is interrupted. */
 export const watch: Action = async (context, [pattern = '*']) => {
   const { client, connection, signal, output } = context;
@@ -38,6 +41,7 @@ export const watch: Action = async (context, [pattern = '*']) => {
   // As in Redis, `*` doesn't match the empty name.
   const matches = (name: string) =>
     pattern === '*' || glob.matches(encodeText(name).toString('latin1'));
+  let isReconnecting = false;
   while (signal?.aborted !== true) {
     try {
       const { chosen, failures } = await chooseNode(nodes, timeoutMs);
@@ -51,6 +55,8 @@ export const watch: Action = async (context, [pattern = '*']) => {
         login: loginOf(address),
         signal,
       })) {
+        if (isReconnecting) process.stderr.write(RECONNECTED);
+        isReconnecting = false;
         for (const name of names?.map(decodeText) ?? reader.names) {
           if (!matches(name)) continue;
           for (const event of await reader.read(name)) {
@@ -63,7 +69,8 @@ export const watch: Action = async (context, [pattern = '*']) => {
       if (!isTemporary(failure)) throw failure;
     }
     await pause(reconnectMs, signal);
-    await client.call('PING');
+    if (!isReconnecting && !signal?.aborted) process.stderr.write(DISCONNECTED);
+    isReconnecting = true;
   }
   return exitCodes.done;
 };

@@ -188,6 +188,33 @@ test('a closed pipe does not hide that a lock is taken', async () => {
   expect(await once(child, 'exit')).toEqual([exitCodes.busy, null]);
 });
 
+test('watch continues after an outage that is longer than its timeout', {
+  tags: 'nightly',
+}, async () => {
+  let own = await startServer();
+  const { port } = own;
+  const where = ['--port', String(port), '--timeout', '3s'];
+  const watch = new RunningProcess({
+    command: [process.execPath, fencepostCommand, 'watch', ...where],
+  });
+  const prints = (lock: string) =>
+    eventually(`${lock} is printed`, msMax, async () => {
+      await runMain(['lock', lock, '--owner', 'me', ...where]);
+      return watch.output.includes(lock) || undefined;
+    });
+  try {
+    await prints('before');
+    await own.stop();
+    for (const lock of ['a', 'b'])
+      expect((await runMain(['get', lock, ...where])).code).toBe(exitCodes.unavailable);
+    own = await startServer({ port });
+    await prints('after');
+    expect(watch.output).toMatch(/lost the connection.*\n.*watching again/);
+  } finally {
+    await Promise.all([watch.end('SIGTERM'), own.stop()]);
+  }
+});
+
 test('watch prints each event once, and only for matching locks', async () => {
   const watch = new RunningProcess({
     command: [process.execPath, fencepostCommand, 'watch', `${name}:*`, '--json'],
