@@ -49,12 +49,19 @@ export async function sendCommand(args: readonly string[], options: CallOptions)
   try {
     return { ok: true, reply: await connection.sendVerbatim(args, () => timer?.refresh()) };
   } catch (failure) {
-    return reportFailures([{ address, failure }], options);
+    const isUnexplained =
+      connection.wasHungUp && isTemporary(failure) && !(failure instanceof ReplyError);
+    return reportFailures([{ address, failure: isUnexplained ? HUNG_UP : failure }], options);
   } finally {
     clearTimeout(timer);
     connection.close();
   }
 }
+
+const HUNG_UP = new Error(
+  'the connection was closed, as happens if the node stops, reaches no leader or does not know ' +
+    'the users yet; see its log, or "fencepost cluster status"',
+);
 
 /** Accepts an error reply too, because the user may not be allowed to run PING. */
 async function ping(connection: Connection): Promise<void> {

@@ -9,7 +9,7 @@ import { Connector, type ConnectorOptions, type Inquiry } from './connector.ts';
 import { findLoginUser, withDeniedNames } from './denials.ts';
 import { failureOf, findHttpProblem, ReplyError, replyErrorOf } from './errors.ts';
 import { encodeRequest } from './request.ts';
-import { findTlsProblem, type Target } from './tls-problems.ts';
+import { answersPing, findTlsProblem, type Target } from './tls-problems.ts';
 
 /** How to connect and log in to a node. */
 export interface Login {
@@ -58,6 +58,10 @@ const tlsAlert = 21;
 const sentinelMsMax = 4_000;
 
 const CLOSED = 'the connection was closed';
+
+const LOGIN_UNANSWERED =
+  'CLUSTERDOWN the node closed the connection during the login, as it does while it may not know ' +
+  'this user or password yet; check the password, or ask another node';
 
 /**
  * Opens a connection that ends with the first failure.
@@ -157,6 +161,8 @@ export class Connection {
   readonly #tls: TlsOptions | undefined;
   /** Undefined if the server may have taken the user from the client's certificate. */
   #user: string | undefined;
+  /** Whether the connection's first command is a login. */
+  readonly #logsIn: boolean;
   #failure: Error | undefined;
   /** Set if the failure needs no further explanation, or while the client looks for one. */
   #explained: Promise<unknown> | undefined;
@@ -171,6 +177,7 @@ export class Connection {
   constructor(address: string, login: Login, tuning: Tuning = {}) {
     this.#address = address;
     this.#tls = login.tls;
+    this.#logsIn = Boolean(login.username || login.password);
     const hasCertificate = Boolean(login.tls?.cert ?? login.tls?.pfx ?? login.tls?.secureContext);
     this.#user = login.username || (hasCertificate && !login.password ? undefined : 'default');
     const opened = openRedis(connectorOptionsOf(address, login, tuning), login, tuning);
@@ -203,6 +210,11 @@ export class Connection {
 
   get isOpen(): boolean {
     return this.#failure === undefined && this.#redis.status !== 'end';
+  }
+
+  /** Whether the server has closed it in order, without an error. */
+  get wasHungUp(): boolean {
+    return this.#failure === undefined && this.#redis.status === 'end';
   }
 
   /** Whether it is open and has logged in. */
@@ -318,7 +330,7 @@ export class Connection {
         throw await withDeniedNames(failure, words, { user: this.#user, send });
       }
       if (this.#hasReplied) throw failure;
-      this.#explained ??= this.#explain(failure);
+      this.#explained ??= this.#explain(failure, this.#logsIn || /^auth$/i.test(String(words[0])));
       throw await this.#explained;
     } finally {
       this.#silentSinceMs = performance.now();
@@ -327,11 +339,14 @@ export class Connection {
     }
   }
 
-  /** Returns the mistake in the settings that made the connection fail, or else the failure. */
-  async #explain(failure: unknown): Promise<unknown> {
+  /** Returns the reason why the connection failed before any reply, or else the failure. */
+  async #explain(failure: unknown, isLogin: boolean): Promise<unknown> {
     // The connection to a Sentinel has explained its own failure.
     if (failure instanceof FencepostError) return failure;
-    const problem = await findTlsProblem(failure, this.#connector.reached, this.#tls);
+    const { reached } = this.#connector;
+    const wasClosed = isLogin && reached !== undefined && this.wasHungUp;
+    if (wasClosed && (await answersPing(reached, this.#tls))) return replyErrorOf(LOGIN_UNANSWERED);
+    const problem = await findTlsProblem(failure, reached, this.#tls);
     if (problem === undefined) return failure;
     return new FencepostError('BAD_OPTION', `${this.#address}: ${problem}`);
   }

@@ -46,6 +46,11 @@ export async function findTlsProblem(
   return 'TLS failed: the client needs a certificate';
 }
 
+/** Returns whether the server replies to PING with these settings, if only with an error. */
+export async function answersPing(target: Target, tls?: ConnectionOptions): Promise<boolean> {
+  return (await probe(target, tls)).end === 'reply';
+}
+
 /**
  * Returns whether a server that closes connections at the end of the handshake does so because of
  * the client's certificate.

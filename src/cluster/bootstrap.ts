@@ -487,11 +487,15 @@ export interface EnterOptions extends BootstrapOptions {
 /** A member dials this node at least this often: a handshake that times out, and the backoff. */
 const memberDialMsMax = limits.peerHandshakeMs + limits.peerBackoffMsMax + 500;
 
+interface Entered extends Pick<TransportOptions, 'openPort'> {
+  readonly entry: Entry;
+}
+
 /** A node without data whose peer port is open. Call either `enter` or `close`. */
-export interface Entrance<Result = Entry> {
+export interface Entrance<Result = Entered> {
   readonly waiting: WaitingNode;
   /**
-   * Waits until the node has joined or created a cluster, and closes the peer port.
+   * Waits until the node has joined or created a cluster. The peer port stays open, without links.
    *
    * @throws FencepostError `PEER_REFUSED` if the peers report that this node can't belong to their
    *   cluster
@@ -549,7 +553,7 @@ export async function openEntrance(options: EnterOptions): Promise<Entrance> {
     transport.setPeers([]);
     transport.setPeers(dialled());
   };
-  const enter = async (): Promise<Entry> => {
+  const enter = async (): Promise<Entered> => {
     try {
       transport.setPeers(dialled());
       bootstrap.begin({
@@ -557,7 +561,9 @@ export async function openEntrance(options: EnterOptions): Promise<Entrance> {
         findLastError: (nodeId) => transport.findLastError(nodeId),
         reconnect,
       });
-      return await bootstrap.result;
+      const entry = await bootstrap.result;
+      isOpen = false;
+      return { entry, openPort: transport.leave() };
     } finally {
       await close();
     }

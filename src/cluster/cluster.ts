@@ -539,6 +539,7 @@ export interface ClusterStart {
   readonly listedNodeIds?: readonly number[];
   readonly leap?: PendingLeap | undefined;
   readonly listen: TransportOptions['listen'];
+  readonly openPort?: TransportOptions['openPort'];
   readonly secret: Buffer | undefined;
   readonly tls?: TransportOptions['tls'];
   readonly clientAddress: (peerAddress?: string) => string;

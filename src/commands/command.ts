@@ -157,6 +157,18 @@ export interface CommandInfo {
   readonly complexity: string;
   readonly arguments: readonly ArgumentDoc[];
   readonly subcommands?: readonly Command[];
+  /**
+   * Its part in an outage (`connection/outage.ts`). By default, a command is refused on a node
+   * without a cluster, and without a password on a node that doesn't know the users. With this
+   * property, a `session` command needs the password only if it has the flag `admin`.
+   *
+   * - `setup`: libraries send it when they connect. It runs without a cluster if it can. Instead of
+   *   a transient error, the connection closes.
+   * - `local`: it runs without a cluster.
+   * - `status`: like `local`, but it never needs the password.
+   * - `public`: it needs a cluster, but reveals no data.
+   */
+  readonly inOutage?: 'setup' | 'local' | 'status' | 'public' | undefined;
   /** Set if the command exists only to explain in an error why it isn't supported. */
   readonly isUnsupported?: true | undefined;
   /** Set on the `session` commands that scripts may call: the session may be on another node. */
@@ -548,6 +560,7 @@ export function helpOf({ name, group, subcommands = [] }: Command): Command {
     name: `${name}|help`,
     arity: 2,
     flags: ['loading', 'stale'],
+    inOutage: 'local',
     keys: NO_KEYS,
     group,
     since: '5.0.0',

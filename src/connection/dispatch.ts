@@ -14,30 +14,39 @@ import { refuseMonitor } from '../commands/connection/monitor.ts';
 import {
   type CommandObserver,
   isReport,
-  type ServerPort,
   type SessionContext,
   type SessionPort,
   subscriptionCount,
   type Transaction,
   timeLimitReply,
 } from '../commands/context.ts';
-import { clusterOf, hasNoData, noDataText } from '../commands/server/cluster-view.ts';
+import { clusterOf } from '../commands/server/cluster-view.ts';
 import { followHandshake } from '../commands/server/presentation.ts';
 import { refuseLongArguments, VALUE_TOO_LONG } from '../commands/size-limits.ts';
 import { refuseForbidden } from '../commands/users/acl.ts';
 import type { Request } from '../execution/request.ts';
-import { type ErrorReply, error, ownError, QUEUED, type Reply } from '../resp/reply.ts';
+import { type ErrorReply, error, NONE, ownError, QUEUED, type Reply } from '../resp/reply.ts';
 import { argumentOverheadBytes, type Excess } from '../resp/request-parser.ts';
 import type { Router } from '../routing/router.ts';
 import type { Turn } from '../scheduler/turn.ts';
 import type { Connection } from './connection.ts';
+import {
+  denialOf,
+  isOpenToAll,
+  mayLackLogin,
+  mustHangUp,
+  needsCluster,
+  usersUnknown,
+} from './outage.ts';
 
 /** What a command waits for before it is dispatched: see `Share`, or the queue of slow work. */
 export type Postponement = 'no-open-wait' | 'no-request' | 'slow';
 
-interface DispatcherOptions {
+export interface DispatcherOptions {
   readonly commands: CommandTable;
   readonly router: Router | undefined;
+  /** Set on a node without a cluster. Returns the error for the commands that need one. */
+  readonly noCluster?: (() => ErrorReply) | undefined;
   readonly observer: CommandObserver;
   readonly turn: Turn;
 }
@@ -50,13 +59,15 @@ interface DispatcherOptions {
 export class Dispatcher {
   readonly #commands: CommandTable;
   readonly #router: Router | undefined;
+  readonly #noCluster: DispatcherOptions['noCluster'];
   readonly #observer: CommandObserver;
   readonly #turn: Turn;
   readonly #entries: SpellingMap<Entry>;
 
-  constructor({ commands, router, observer, turn }: DispatcherOptions) {
+  constructor({ commands, router, noCluster, observer, turn }: DispatcherOptions) {
     this.#commands = commands;
     this.#router = router;
+    this.#noCluster = noCluster;
     this.#observer = observer;
     this.#turn = turn;
     this.#entries = entriesOf(commands.all);
@@ -80,7 +91,10 @@ export class Dispatcher {
     const queue = command.name === 'exec' ? session.transaction?.queue : undefined;
     if (queue?.some(({ command }) => isReport(command)) && !this.#turn.isRunningSlow) return 'slow';
     const request = this.#run(connection, command, args);
-    if (isAlone && request !== undefined) share.pauseBehind(request);
+    if (!isAlone || request === undefined) return undefined;
+    share.pauseBehind(request);
+    // No later request has run, so no other reply can take the place of an omitted one.
+    if (command.inOutage === 'setup' && !request.isAnswered) hangUpOnFailure(connection, request);
     return undefined;
   }
 
@@ -110,9 +124,14 @@ export class Dispatcher {
         ? undefined
         : followHandshake(connection.context, command, args);
     if (early !== undefined && early.kind !== 'error') return void connection.reply(early);
-    let rejection = findRejection(connection, entry, args) ?? early;
+    let rejection = findRejection(connection, entry, args, this.#noCluster) ?? early;
     if (monitors.isActive && monitors.has(session)) rejection ??= refuseMonitor(command);
-    if (rejection !== undefined) return this.#reject(connection, command, args, rejection);
+    if (rejection !== undefined) {
+      // A library's health check expects its error.
+      if (rejection !== early && hangsUp(connection, command, rejection))
+        return void this.#observer.commandRefused(command, rejection);
+      return this.#reject(connection, command, args, rejection);
+    }
     const { transaction } = session;
     if (transaction === undefined || entry.inTransaction === 'runs') return entry;
     return this.#queue(connection, transaction, command, args);
@@ -142,7 +161,9 @@ export class Dispatcher {
     }
     if (request !== undefined) request.reportErrorTo(connection, args, queue);
     else if (reply.kind === 'error') connection.reportError(reply, args);
-    if (request === undefined) connection.reply(reply);
+    const hasFailed = reply.kind === 'error' && request?.isDone !== false;
+    if (hasFailed && hangsUp(connection, command, reply)) connection.reply(NONE);
+    else if (request === undefined) connection.reply(reply);
     else connection.replyLater(request);
     if (session.tracking !== undefined) {
       connection.context.server.tracking.addReads(session, queue ?? [{ command, args }]);
@@ -201,6 +222,17 @@ export class Dispatcher {
   }
 }
 
+/** Closes the connection if it must not get this reply, and returns whether it did. */
+function hangsUp(connection: Connection, command: Command | undefined, reply: Reply): boolean {
+  return mustHangUp(command, reply) && connection.hangUp(reply.text);
+}
+
+function hangUpOnFailure(connection: Connection, request: Request): void {
+  request.addStep((reply, next) =>
+    next(hangsUp(connection, request.command, reply) ? NONE : reply),
+  );
+}
+
 /**
  * Whether a request would otherwise leave the order of its connection. It then waits for the
  * earlier ones, and the later ones wait for it.
@@ -232,8 +264,6 @@ interface Entry {
   readonly mayRunAlone: boolean;
   readonly inTransaction: 'is queued' | 'runs' | 'is rejected';
   readonly isAllowedWhileSubscribed: boolean;
-  /** Whether clients may run it without a password while the node doesn't know the users. */
-  readonly isHarmless: boolean;
 }
 
 function entriesOf(commands: readonly Command[]): SpellingMap<Entry> {
@@ -249,14 +279,7 @@ function entryOf(command: Command): Entry {
     mayRunAlone: command.runs === 'meta' || name === 'exec',
     inTransaction: inTransaction(command),
     isAllowedWhileSubscribed: allowedWhileSubscribed.has(name),
-    isHarmless: isHarmless(command),
   };
-}
-
-function isHarmless({ name, runs, flags }: Command): boolean {
-  // FENCEPOST INIT changes nothing if there is a cluster.
-  if (/^fencepost\|(status|init)$/.test(name) || flags.includes('no_auth')) return true;
-  return runs === 'session' && !flags.includes('admin') && !flags.includes('pubsub');
 }
 
 function inTransaction({ name, flags }: Command): Entry['inTransaction'] {
@@ -292,33 +315,24 @@ function findRejection(
   connection: Connection,
   entry: Entry,
   args: readonly ByteString[],
+  noCluster: DispatcherOptions['noCluster'],
 ): ErrorReply | undefined {
-  const { session } = connection;
+  const { session, context } = connection;
   const { command } = entry;
   if (!hasArity(command, args.length)) return wrongArity(command.name);
-  if (!session.authenticated && entry.needsLogin) return NOAUTH;
+  if (!session.authenticated && entry.needsLogin) return denialOf(context, command, NOAUTH);
   if (session.transaction !== undefined && entry.inTransaction === 'is rejected') {
     return neverInTransaction.has(command.name) ? UNSUPPORTED_IN_TRANSACTION : NOT_IN_TRANSACTION;
   }
   if (session.protocol === 2 && !entry.isAllowedWhileSubscribed && subscriptionCount(session) > 0) {
     return notWhileSubscribed(command);
   }
-  const { server } = connection.context;
-  if (!server.users.isCurrent && session.passwordHash === '' && !entry.isHarmless) {
-    return usersUnknown(server);
-  }
+  if (noCluster !== undefined && needsCluster(command)) return noCluster();
+  if (mayLackLogin(context) && !isOpenToAll(command)) return usersUnknown(context);
   const tooLong = refuseLongArguments(command, args);
   if (tooLong !== undefined || session.account.permissions === undefined) return tooLong;
-  return refuseForbidden(connection.context, command, args);
-}
-
-/** Returns the reply to clients without a password while this node may not know the users. */
-function usersUnknown(server: ServerPort): ErrorReply {
-  const cluster = clusterOf(server);
-  const groups = cluster.groups();
-  if (groups.length === 0) return NO_CLUSTER;
-  if (hasNoData(groups)) return ownError('unavailable', `CLUSTERDOWN ${noDataText(cluster.self)}`);
-  return USERS_UNKNOWN;
+  const denial = refuseForbidden(context, command, args);
+  return denial && denialOf(context, command, denial);
 }
 
 /** Runs a command that doesn't touch keys, within the time limit. */
@@ -336,16 +350,6 @@ function runInSession(
 }
 
 const NOAUTH = error('NOAUTH Authentication required.');
-const USERS_UNKNOWN = ownError(
-  'unavailable',
-  'CLUSTERDOWN this node has just started and does not know the users yet; log in with a ' +
-    'password, or wait until the cluster has a leader',
-);
-const NO_CLUSTER = ownError(
-  'unavailable',
-  'CLUSTERDOWN this node does not know the users until it belongs to a cluster; log in with the ' +
-    'password (requirepass), or run "fencepost cluster status" to see what it waits for',
-);
 const NOT_IN_TRANSACTION = error('ERR Command not allowed inside a transaction');
 const UNSUPPORTED_IN_TRANSACTION = ownError('unsupported', NOT_IN_TRANSACTION.text);
 const TOO_MANY_ARGUMENTS = ownError(

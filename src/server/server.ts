@@ -162,6 +162,10 @@ export class Server implements ServerPort {
     return this.#node.running?.view ?? this.#singleNode;
   }
 
+  get awaitsCluster(): boolean {
+    return this.#node.waiting !== undefined;
+  }
+
   administer(request: AdminRequest, done: (reply: Reply) => void): void {
     const { waiting, running } = this.#node;
     const { administer, backups } = running ?? {};
@@ -212,7 +216,7 @@ const HAS_OWN_PASSWORD = error(
 );
 
 /** Returns the error for commands that need data while the node has no cluster. */
-export function noClusterReply(waiting: WaitingNode): Reply {
+export function noClusterReply(waiting: WaitingNode): ErrorReply {
   return ownError('unavailable', `CLUSTERDOWN ${waiting.reasonToWait()}; ${waiting.advice}`);
 }
 

@@ -12,13 +12,7 @@ import { AuditLog } from '../telemetry/audit-log.ts';
 import { BugLog } from '../telemetry/bug-log.ts';
 import { sampleMs } from '../telemetry/info.ts';
 import { fencepostVersion } from '../telemetry/version.ts';
-import {
-  checkPorts,
-  listen,
-  type PortParts,
-  serveUntilJoined,
-  stopGraceMs,
-} from './client-ports.ts';
+import { listen, type PortParts, serveUntilJoined, stopGraceMs } from './client-ports.ts';
 import { HttpPort } from './http-port.ts';
 import { KeepAlive } from './keep-alive.ts';
 import type { ListenAddress } from './listener.ts';
@@ -26,6 +20,7 @@ import { recordMembership, wasMember } from './member-file.ts';
 import type { ListenerFilter } from './missed-messages.ts';
 import { keyEventFlagsOf, nodeSettingsOf, sharedSettingsOf } from './node-settings.ts';
 import { OpenFiles } from './open-files.ts';
+import { PortSockets } from './port-sockets.ts';
 import { readinessOf } from './readiness.ts';
 import { Server } from './server.ts';
 import { stopChecksOf } from './stop-check.ts';
@@ -56,7 +51,8 @@ export interface RunningServer {
 
 /**
  * Starts a server. Opens the data folder first and the port last, so that clients never connect to
- * a server that isn't ready. A new data folder is created only if the port is free.
+ * a server that isn't ready. Only a new data folder is created after the port has opened, while the
+ * first clients wait.
  *
  * @throws FencepostError if the data folder or an address can't be used
  */
@@ -66,18 +62,21 @@ export async function startServer(options: StartOptions): Promise<RunningServer>
   const keepAlive = new KeepAlive({ seconds: () => config.number('tcp-keepalive'), log });
   const certificates = openCertificates(config, log);
   let http: HttpPort | undefined;
+  let sockets: PortSockets | undefined;
   try {
     http = await HttpPort.open({ config, log, certificates, keepAlive, budget: openFiles.http });
-    return await start({ ...options, http, certificates, openFiles, keepAlive });
+    sockets = new PortSockets(config, certificates);
+    return await start({ ...options, http, sockets, certificates, openFiles, keepAlive });
   } catch (failure) {
     certificates?.stop();
-    await http?.stop(0);
+    await Promise.all([http?.stop(0), sockets?.close()]);
     throw failure;
   }
 }
 
 /** The options, and what is open before the node starts. */
-type Opened = StartOptions & Pick<PortParts, 'http' | 'certificates' | 'openFiles' | 'keepAlive'>;
+type Opened = StartOptions &
+  Pick<PortParts, 'http' | 'sockets' | 'certificates' | 'openFiles' | 'keepAlive'>;
 
 /** Builds the loop, the node and the server, each on those before it. Then opens the data. */
 async function start(options: Opened): Promise<RunningServer> {
@@ -98,7 +97,7 @@ async function start(options: Opened): Promise<RunningServer> {
       ...clusterSettings(config, options.readFile, peerTls(config, certificates)),
       wasMember: wasMember(config),
     },
-    checkAddresses: () => checkPorts(config, certificates),
+    openPorts: () => options.sockets.openAll(),
     log: (message, details, level = 'info') => log[level](details, message),
     onFailure: options.onFailure,
   });

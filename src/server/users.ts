@@ -232,7 +232,7 @@ export async function followUsers(
 /**
  * Waits until this node has the rules that were current when it started, so that no client logs in
  * with outdated ones. If no leader answers in time, clients can connect anyway, because operators
- * need that to find out why. Without a password, they can only run harmless commands until then.
+ * need that to find out why. Without a password, they get no data until then.
  */
 async function waitForUsers(
   node: RunningNode,
@@ -242,10 +242,12 @@ async function waitForUsers(
   const [meta] = node.partitions;
   assert(meta !== undefined, 'a node has partition 0');
   users.isCurrent = false;
+  let firstRevision = users.revision;
   await new Promise<void>((resolve) => {
     const timer = setTimeout(() => {
       users.unapplied = unappliedEffects(meta);
       users.follow(meta.keyspace.committed);
+      firstRevision = users.revision;
       resolve();
     }, limits.usersWaitMs);
     const ask = (): void => {
@@ -253,10 +255,9 @@ async function waitForUsers(
         if (failure !== undefined) return void setTimeout(ask, retryMs).unref();
         users.unapplied = [];
         users.follow(meta.keyspace.committed);
-        for (const session of registry.all()) {
-          const { account, authenticated, passwordHash } = session;
-          const lacksPassword = passwordHash === '' && !account.user.noPassword;
-          if (authenticated && lacksPassword) session.connection.closeAfterReply();
+        // The new users may require a password, or include the one that a certificate names.
+        for (const { passwordHash, connection } of registry.all()) {
+          if (passwordHash === '' && users.revision !== firstRevision) connection.closeAfterReply();
         }
         users.isCurrent = true;
         onCurrent();

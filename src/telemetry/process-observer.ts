@@ -76,6 +76,12 @@ export class ProcessObserver implements SessionObserver {
     else this.#log.debug({ client: peerAddress, id }, message);
   }
 
+  hungUp({ peerAddress }: SessionPort, reason: string): void {
+    const message =
+      'closed a connection that this node cannot serve yet, so that its client retries';
+    this.#warn(peerAddress, message, { reason });
+  }
+
   connectionRefused(peerAddress: string, reason: RefusalReason): void {
     this.#statistics.countRefusedConnection();
     this.#warn(peerAddress, `refused a connection: ${refusals[reason]}`);

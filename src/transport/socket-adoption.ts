@@ -19,7 +19,7 @@ const readBuffer = Buffer.allocUnsafeSlow(readBytes);
  * undocumented. If it isn't as expected, the function returns `socket` itself. That one emits
  * 'data', so callers must listen for this event too.
  *
- * @param socket a socket accepted in this turn of the event loop, which has read nothing yet
+ * @param socket an accepted socket that has emitted no data. `onBytes` first gets its buffer
  */
 export function adoptSocket(socket: Socket, onBytes: OnBytes): Socket {
   const handle: unknown = Reflect.get(socket, '_handle');
@@ -37,6 +37,10 @@ export function adoptSocket(socket: Socket, onBytes: OnBytes): Socket {
   };
   const adopted = new Socket(options);
   if (Reflect.get(adopted, '_handle') !== handle) return socket;
+  if (socket.readableLength > 0) {
+    const early: Buffer = socket.read();
+    process.nextTick(() => adopted.destroyed || onBytes(early, early.length));
+  }
   // Destroy the old socket, which has no connection now, so that the server stops tracking it.
   Reflect.set(socket, '_handle', null);
   socket.destroy();

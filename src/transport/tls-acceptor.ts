@@ -80,7 +80,7 @@ export class TlsAcceptor {
     return this.#handshakes.size;
   }
 
-  /** Takes over an accepted connection that has read nothing yet. */
+  /** Takes over an accepted connection that has emitted no data. */
   add(socket: Socket): void {
     const handshake: Handshake = {
       key: keyOf(socket),

@@ -6,6 +6,7 @@ import type { Log } from '../base/log.ts';
 import { lookUp, lookupClockMs } from '../dial/lookup.ts';
 import { type PeerAddress, type PeerHost, parsePeerAddress } from './handshake.ts';
 import { DialledLink, IncomingLinks, LinkContext } from './links.ts';
+import { OpenPort } from './open-port.ts';
 import type { Packet } from './packet.ts';
 import type { PeerCounts } from './peer-connection.ts';
 import { adoptSocket } from './socket-adoption.ts';
@@ -26,7 +27,7 @@ import type {
 export class Transport implements TransportPort {
   /** The address that the transport listens on. */
   readonly address: PeerHost;
-  readonly #server: Server;
+  readonly #port: OpenPort;
   readonly #options: TransportOptions;
   readonly #context: LinkContext;
   readonly #dialled = new Map<number, DialledLink>();
@@ -44,15 +45,16 @@ export class Transport implements TransportPort {
    * @throws FencepostError `ADDRESS_IN_USE`, `ADDRESS_UNAVAILABLE` or `PEER_SECRET_MISSING`
    */
   static async open(options: TransportOptions): Promise<Transport> {
+    if (options.openPort !== undefined) return new Transport(options, options.openPort);
     const { port } = options.listen;
     const host = await listenAddressOf(options);
-    return new Transport(options, await listening({ host, port }));
+    return new Transport(options, new OpenPort(await listening({ host, port })));
   }
 
-  private constructor(options: TransportOptions, server: Server) {
+  private constructor(options: TransportOptions, port: OpenPort) {
     this.#options = options;
-    this.#server = server;
-    this.address = addressOf(server);
+    this.#port = port;
+    this.address = addressOf(port.server);
     this.#context = new LinkContext({ ...options, ...this.#eventsWhileOpen(options) });
     this.#incoming = new IncomingLinks(this.#context, (nodeId, from) => {
       this.#dialled.get(nodeId)?.redialNow(from);
@@ -61,7 +63,8 @@ export class Transport implements TransportPort {
     this.#sweepMs = Math.max(1, this.#context.timings.pingMs / 2);
     this.#sweptAtMs = this.#context.monotonicMs();
     this.#sweeper = setInterval(() => this.#sweep(), this.#sweepMs);
-    server.on('connection', (socket) => this.#accept(socket));
+    port.server.ref();
+    port.serve((socket) => this.#accept(socket));
   }
 
   /**
@@ -130,13 +133,24 @@ export class Transport implements TransportPort {
 
   /** Sends the queued packets and closes all links. No events are reported after this call. */
   async close(): Promise<void> {
-    if (this.#closed) return;
+    if (!this.#closed) await this.#closeLinks().close();
+  }
+
+  /** Like `close`, but returns the port for the next transport. */
+  leave(): OpenPort {
+    // If the start fails before that transport exists, the port must not keep the process alive.
+    this.#port.server.unref();
+    return this.#closeLinks();
+  }
+
+  #closeLinks(): OpenPort {
     this.#closed = true;
     clearInterval(this.#sweeper);
     for (const link of this.#dialled.values()) link.close();
     this.#handshakes?.close();
     this.#incoming.close();
-    await new Promise<void>((resolve) => this.#server.close(() => resolve()));
+    this.#port.pause();
+    return this.#port;
   }
 
   #dialable(peers: readonly PeerAddress[]): readonly PeerAddress[] {

@@ -1,6 +1,7 @@
 import type { Log } from '../base/log.ts';
 import type { HostNames } from '../dial/host-name.ts';
 import type { PeerHello, ReceivedRefusal, Refusal } from './handshake.ts';
+import type { OpenPort } from './open-port.ts';
 import type { Packet } from './packet.ts';
 import type { Certificates } from './tls-acceptor.ts';
 
@@ -53,6 +54,8 @@ export interface TransportOptions extends TransportEvents {
   /** Returns this node's hello, which can change between handshakes. */
   hello(): PeerHello;
   readonly listen: { readonly host: string; readonly port: number };
+  /** Set if an earlier transport has left this port open. */
+  readonly openPort?: OpenPort | undefined;
   /**
    * One secret, or two on separate lines while the secret is being replaced. Without one, the
    * transport listens on and dials only loopback addresses.

@@ -71,6 +71,10 @@ export class CommandLog implements SessionObserver {
     this.events.push(`handshake of ${address}: ${reason}`);
   }
 
+  hungUp(_session: Session, reason: string): void {
+    this.events.push(`hung up: ${reason}`);
+  }
+
   loginFailed(_session: Session, count: number): void {
     this.events.push(`wrong password ${count}`);
   }

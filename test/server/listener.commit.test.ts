@@ -172,16 +172,6 @@ describe('a listener', () => {
     other.close();
   });
 
-  test('can check whether an address is free without occupying it', async () => {
-    const listener = await listen();
-    const [{ host, port } = { host: '', port: 0 }] = listener.addresses;
-    const taken = Listener.check({ hosts: [host], port });
-    await expect(taken).rejects.toMatchObject({ code: 'ADDRESS_IN_USE' });
-    await listener.stop(0);
-    await Listener.check({ hosts: [host], port });
-    await Listener.check({ hosts: [host], port });
-  });
-
   test.each(['192.0.2.1', 'no-such-host.invalid'])(
     'fails with ADDRESS_UNAVAILABLE for %s',
     async (host) => {

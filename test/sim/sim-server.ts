@@ -58,6 +58,7 @@ export class SimServer {
       this.#sockets.delete(session);
     },
     loginFailed: ignore,
+    hungUp: ignore,
     bytesReceived: ignore,
     bytesSent: ignore,
     commandDone: ignore,

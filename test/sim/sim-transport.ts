@@ -128,6 +128,9 @@ export class SimTransport implements TransportPort {
     this.#crashes.dialFailed(nodeId, true);
   }
 
+  /** There is no socket to keep, and the caller closes this transport afterwards. */
+  leave(): void {}
+
   close(): Promise<void> {
     this.#options.network.hangUp(this.#options.nodeId);
     this.#options.onClosed();

@@ -49,8 +49,8 @@ export async function initCluster(
       await recordInFolder(options);
       return exitCodes.done;
     }
-    // A node that is starting may not reply yet, and a node that has just joined closes and reopens
-    // its port.
+    // A node that is starting may not reply yet, and a node that has just joined closes its
+    // connections.
     if (!answer.isTemporary || performance.now() >= deadlineMs) {
       options.writeError(reason.replace(/^TRYAGAIN /, ''));
       return answer.exitCode;

@@ -24,6 +24,7 @@ import type { ServerPort, TrackingMode } from '../context.ts';
 export const invalidationChannel = '__redis__:invalidate';
 
 const common = {
+  inOutage: 'setup',
   flags: ['noscript', 'loading', 'stale'],
   keys: NO_KEYS,
   group: 'connection',

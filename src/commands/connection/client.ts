@@ -40,6 +40,7 @@ import {
 
 /** Metadata shared by most CLIENT subcommands. */
 const common = {
+  inOutage: 'setup',
   flags: ['noscript', 'loading', 'stale'],
   keys: NO_KEYS,
   group: 'connection',
@@ -222,6 +223,7 @@ export const clientList: Command = {
   name: 'client|list',
   arity: -2,
   flags: ['admin', ...common.flags],
+  inOutage: 'local',
   tips: ['nondeterministic_output'],
   since: '2.4.0',
   summary: 'Lists the connections to this node.',
@@ -435,6 +437,7 @@ export const clientKill: Command = {
   name: 'client|kill',
   arity: -3,
   flags: ['admin', ...common.flags],
+  inOutage: 'local',
   since: '2.4.0',
   summary: 'Closes the connections to this node that match all filters.',
   complexity: 'O(N), where N is the number of connections',
@@ -566,6 +569,7 @@ const clientUnblock: Command = {
   name: 'client|unblock',
   arity: -3,
   flags: ['admin', ...common.flags],
+  inOutage: 'local',
   since: '5.0.0',
   summary: 'Ends the wait of a client that is blocked by KLOCK or BLPOP.',
   arguments: [

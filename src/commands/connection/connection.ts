@@ -63,6 +63,7 @@ export const auth: Command = {
   name: 'auth',
   arity: -2,
   flags: ['noscript', 'loading', 'stale', 'fast', 'no_auth', 'allow_busy'],
+  inOutage: 'setup',
   keys: NO_KEYS,
   group: 'connection',
   since: '1.0.0',
@@ -80,6 +81,7 @@ export const auth: Command = {
       ? args.slice(1)
       : [defaultUserName, ...args.slice(1)];
     if (!hasUser && context.server.users.default.user.noPassword) {
+      if (!context.server.users.isCurrent) return MAYBE_WRONG_PASSWORD;
       return error(
         'ERR AUTH <password> called without any password configured for the default user. ' +
           'Are you sure your configuration is correct?',
@@ -94,6 +96,7 @@ export const hello: Command = {
   name: 'hello',
   arity: -1,
   flags: ['noscript', 'loading', 'stale', 'fast', 'no_auth', 'allow_busy'],
+  inOutage: 'setup',
   keys: NO_KEYS,
   group: 'connection',
   since: '6.0.0',
@@ -203,6 +206,7 @@ export const ping: Command = {
   name: 'ping',
   arity: -1,
   flags: ['fast'],
+  inOutage: 'setup',
   keys: NO_KEYS,
   tips: ['request_policy:all_shards', 'response_policy:all_succeeded'],
   group: 'connection',
@@ -228,6 +232,7 @@ export const echo: Command = {
   name: 'echo',
   arity: 2,
   flags: ['loading', 'stale', 'fast'],
+  inOutage: 'setup',
   keys: NO_KEYS,
   group: 'connection',
   since: '1.0.0',
@@ -244,6 +249,7 @@ export const select: Command = {
   name: 'select',
   arity: 2,
   flags: ['loading', 'stale', 'fast'],
+  inOutage: 'setup',
   keys: NO_KEYS,
   group: 'connection',
   since: '1.0.0',
@@ -275,6 +281,7 @@ export const reset: Command = {
   name: 'reset',
   arity: 1,
   flags: ['noscript', 'loading', 'stale', 'fast', 'no_auth', 'allow_busy'],
+  inOutage: 'setup',
   keys: NO_KEYS,
   group: 'connection',
   since: '6.2.0',
@@ -312,6 +319,7 @@ export const quit: Command = {
   name: 'quit',
   arity: -1,
   flags: ['noscript', 'loading', 'stale', 'fast', 'no_auth', 'allow_busy'],
+  inOutage: 'local',
   keys: NO_KEYS,
   group: 'connection',
   since: '1.0.0',

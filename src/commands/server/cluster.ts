@@ -144,7 +144,7 @@ function epochOf(view: ClusterView, nodeId: number): number {
 
 type ClusterCommandInfo = Pick<
   CommandInfo,
-  'name' | 'flags' | 'tips' | 'since' | 'summary' | 'isUnsupported'
+  'name' | 'flags' | 'tips' | 'since' | 'summary' | 'isUnsupported' | 'inOutage'
 > & {
   /** The arguments, separated by spaces: `slot+` can be repeated, and `options?` is optional. */
   readonly syntax?: string;
@@ -178,6 +178,7 @@ function clusterCommand(
   execute: (view: ClusterView, context: CommandContext, args: readonly ByteString[]) => Reply,
 ): Command {
   return {
+    inOutage: 'public',
     ...clusterCommandInfo(info),
     runs: 'session',
     needsOnlyCaller: true,
@@ -651,6 +652,7 @@ const readonly = clusterCommand(
   {
     name: 'readonly',
     flags: ['loading', 'stale', 'fast'],
+    inOutage: 'setup',
     since: '3.0.0',
     summary: 'Does nothing, because a read returns current data on every node.',
   },
@@ -662,6 +664,7 @@ const readwrite = clusterCommand(
   {
     name: 'readwrite',
     flags: ['loading', 'stale', 'fast'],
+    inOutage: 'setup',
     since: '3.0.0',
     summary: 'Does nothing, and exists only for compatibility.',
   },

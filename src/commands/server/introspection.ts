@@ -33,6 +33,7 @@ import { categoriesOf, commandsAndSubcommands } from '../users/categories.ts';
 
 /** Metadata shared by COMMAND and its subcommands. */
 const common = {
+  inOutage: 'setup',
   flags: ['loading', 'stale'],
   keys: NO_KEYS,
   group: 'server',

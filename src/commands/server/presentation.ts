@@ -25,7 +25,9 @@ export function modeOf({ server, caller }: CommandContext): RedisMode {
   if (server.isSentinel === true) return 'sentinel';
   if (caller.usesRedlockPort === true) return 'standalone';
   const setting = server.settings?.text('cluster-enabled');
-  if (!clusterOf(server).enabled || setting === 'no') return 'standalone';
+  // A program that detects the mode does so once, perhaps on a node that is still empty.
+  const isClusterNode = clusterOf(server).enabled || server.awaitsCluster === true;
+  if (!isClusterNode || setting === 'no') return 'standalone';
   if (setting === 'yes') return 'cluster';
   return stackExchange.findMode(caller.handshake) ?? 'cluster';
 }
