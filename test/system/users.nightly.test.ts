@@ -66,10 +66,10 @@ test('a node that starts without a majority refuses clients without a password',
   await group.start(3);
   // PING needs the password if that change has reached the log of node 3.
   expect(String(await group.ask(3, 'PING'))).toMatch(/PONG|NOAUTH/);
-  for (const command of [['CONFIG', 'GET', 'dir'], ['SHUTDOWN'], ['KLOCK', 'a', 'me', '1000']]) {
+  for (const command of [['CLIENT', 'LIST'], ['SHUTDOWN'], ['KLOCK', 'a', 'me', '1000']]) {
     expect(String(await group.ask(3, ...command))).toMatch(/NOAUTH|CLUSTERDOWN/);
   }
-  expect(String(await group.ask(3, 'AUTH', 'bob', '1'))).toMatch(/CLUSTERDOWN/);
+  await expect(group.ask(3, 'AUTH', 'bob', '1')).rejects.toMatchObject({ kind: 'ended' });
 });
 
 test('a node that restarts without a majority has the latest users in its log', {
@@ -88,7 +88,8 @@ test('a node that restarts without a majority has the latest users in its log', 
   for (const id of [2, 3]) await own.end(id, 'SIGKILL');
   own.launch(3);
   await expect.poll(() => own.ask(3, 'AUTH', 'kept', 'new')).toBe('OK');
-  for (const name of ['kept', 'gone']) expect(await own.ask(3, 'AUTH', name, 'old')).not.toBe('OK');
+  for (const name of ['kept', 'gone'])
+    await expect(own.ask(3, 'AUTH', name, 'old')).rejects.toMatchObject({ kind: 'ended' });
   const client = await own.connect(3);
   await client.send('AUTH', 'kept', 'new');
   await own.start(2);
