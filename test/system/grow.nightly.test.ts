@@ -1,4 +1,4 @@
-import { chownSync, rmSync } from 'node:fs';
+import { chownSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { afterEach, expect, test } from 'vitest';
 import { eventually } from '../harness/eventually.ts';
@@ -119,7 +119,12 @@ test('mistakes change nothing, and the errors name the way that keeps the data',
   await group.start(1, single);
   expect(await group.ask(1, 'KEXTEND', 'held', 'worker', '600000')).toBe(token);
   await group.end(1, 'SIGTERM');
-  expect((await grow(1, ...peers)).stdout).toContain('now belongs to node 1');
+  expect((await grow(1, ...peers)).stdout).toMatch(
+    /now belongs to node 1.*see a Redis Cluster.*--cluster-enabled no/s,
+  );
+  const config = `${group.place(1).folder}.conf`;
+  writeFileSync(config, 'cluster-enabled no\n');
+  expect((await grow(1, ...peers, '--config', config)).stdout).toMatch(/this cluster\n$/);
   expect((await grow(1, ...peers)).stdout).toContain('already belongs');
   expect((await grow(1, '--peers', '1=a:1,2=b:1')).stderr).toContain('--moved yes');
 });

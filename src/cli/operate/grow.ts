@@ -25,14 +25,17 @@ export async function growNode(flags: Texts, output: Output): Promise<void> {
   const folder = config.text('dir');
   checkOwner(folder);
   const hasChanged = await grow(folder, cluster);
-  output.print(
-    { data: folder, hasChanged },
-    hasChanged
-      ? `${folder} now belongs to node 1 of a cluster, with all its locks, users and tokens.\n` +
-          'Start it with --node-id 1 and the same settings as the other nodes.'
-      : `${folder} already belongs to a node of this cluster`,
-  );
+  const result = hasChanged
+    ? `${folder} now belongs to node 1 of a cluster, with all its locks, users and tokens.\n` +
+      'Start it with --node-id 1 and the same settings as the other nodes.'
+    : `${folder} already belongs to a node of this cluster`;
+  const warning = config.text('cluster-enabled') === 'no' ? undefined : modeWarning;
+  output.print({ data: folder, hasChanged, warning }, warning ? `${result}\n${warning}` : result);
 }
+
+const modeWarning =
+  'Clients will now see a Redis Cluster. A program that detects this, such as JuiceFS, may no\n' +
+  'longer find its keys. To prevent that, start all nodes with --cluster-enabled no.';
 
 /** The server couldn't open the files that root creates in its folder. */
 function checkOwner(folder: string): void {
