@@ -63,11 +63,16 @@ export function callOf({ client }: Pick<Context, 'client'>): Call {
   return (command, ...args) => client.call(command, ...args);
 }
 
-/** Acquires a lock, and prints its owner and token. */
+/**
+ * Acquires a lock, and prints its owner and token.
+ *
+ * @param makeRoom is called after a refusal, and returns whether to ask once more
+ */
 export async function acquire(
   { client, signal, output }: Pick<Context, 'client' | 'signal'> & { output: Output | undefined },
   name: string,
   options: LockOptions,
+  makeRoom?: (refusal: LockTimeoutError) => Promise<boolean>,
 ): Promise<Lock> {
   const { ttl: ttlMs, wait: waitMs, shared = false, limit, owner: chosen, quiet } = options;
   try {
@@ -79,7 +84,13 @@ export async function acquire(
       ...(chosen !== undefined && { owner: chosen }),
       ...(signal && { signal }),
     };
-    const lock = await client.acquireForAtLeast(name, terms, options.holdAtLeast ?? 0);
+    const holdMs = options.holdAtLeast ?? 0;
+    const lock = await client
+      .acquireForAtLeast(name, terms, holdMs)
+      .catch(async (failure: unknown) => {
+        if (!(failure instanceof LockTimeoutError && (await makeRoom?.(failure)))) throw failure;
+        return await client.acquireForAtLeast(name, { ...terms, waitMs: 0 }, holdMs);
+      });
     const { token, owner } = lock;
     const text = quiet ? undefined : `${displayText(owner)} ${token}`;
     output?.print({ name, isAcquired: true, token, owner }, text);

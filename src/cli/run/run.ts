@@ -1,11 +1,13 @@
 import { FencepostError, messageOf } from '../../base/errors.ts';
-import { quoted } from '../../client/errors.ts';
+import { LockTimeoutError, quoted } from '../../client/errors.ts';
 import type { Lock } from '../../client/lock.ts';
 import { formatDuration } from '../duration.ts';
 import { exitCodes, writeError } from '../exit-codes.ts';
-import { type Action, acquire, type LockOptions } from '../locks/action.ts';
+import { type Action, acquire, type Context, type LockOptions } from '../locks/action.ts';
 import { Output } from '../output.ts';
+import { writeRecord } from './hold-record.ts';
 import { exitCodeOfSignal, Job } from './job.ts';
+import { findOutageNotice, keepReleasingOverdue, releaseOverdue } from './overdue-holds.ts';
 
 const forwardedSignals = ['SIGTERM', 'SIGINT', 'SIGHUP', 'SIGQUIT', 'SIGUSR1', 'SIGUSR2'] as const;
 
@@ -26,12 +28,14 @@ export const run: Action = async (context, [name = '', ...words], options) => {
   const job = new Job(options.ttl, options.quiet);
   try {
     await job.guarded;
-    // Standard output belongs to the command.
-    const output = context.isJson ? new Output(process.stderr, true) : undefined;
-    const lock = await acquire({ ...context, output, signal: interrupted.signal }, name, options);
+    const lock = await acquireOrExplain({ ...context, signal: interrupted.signal }, name, options);
     handleSignal = (signal) => job.forward(signal);
-    const exitCode = await runJob(job, words, lock, options);
-    return (await release(lock, options)) ? exitCode : exitCode || exitCodes.failed;
+    const holdEndMs = performance.now() + (options.holdAtLeast ?? 0);
+    const record = (hasJobEnded: boolean): Promise<void> =>
+      writeRecord(context.client, lock, { leftMs: holdEndMs - performance.now(), hasJobEnded });
+    const [, exitCode] = await Promise.all([record(false), runJob(job, words, lock, options)]);
+    const [wasHeld] = await Promise.all([release(lock, options), record(true)]);
+    return wasHeld ? exitCode : exitCode || exitCodes.failed;
   } catch (failure) {
     if (!interrupted.signal.aborted) throw failure;
     return exitCodeOfSignal(interrupted.signal.reason);
@@ -39,6 +43,31 @@ export const run: Action = async (context, [name = '', ...words], options) => {
     job.close();
   }
 };
+
+/** Acquires the lock. If an outage may be the cause of a refusal, says so even with `--quiet`. */
+async function acquireOrExplain(
+  context: Context,
+  name: string,
+  options: LockOptions,
+): Promise<Lock> {
+  const { client } = context;
+  // Standard output belongs to the command.
+  const output = context.isJson ? new Output(process.stderr, true) : undefined;
+  const settled = new AbortController();
+  // The job doesn't wait for a check that is in flight.
+  if (options.wait > 0) void keepReleasingOverdue(client, name, settled.signal);
+  try {
+    return await acquire({ ...context, output }, name, options, ({ holder }) =>
+      releaseOverdue(client, holder),
+    );
+  } catch (failure) {
+    const notice = failure instanceof LockTimeoutError && (await findOutageNotice(client, name));
+    if (notice) writeError(notice);
+    throw failure;
+  } finally {
+    settled.abort();
+  }
+}
 
 async function runJob(
   job: Job,
