@@ -129,6 +129,25 @@ export function findMissingName(
   return prefix === undefined ? undefined : `${prefix}*`;
 }
 
+/** Returns whether a call with invalid syntax has an option that only Redis or Valkey knows. */
+export function hasMissingOption(commands: CommandTable, args: readonly ByteString[]): boolean {
+  const option = missingOptions.get(commands.find(args)?.name ?? '');
+  if (option === undefined) return false;
+  return args.slice(3).some((word) => word.length === option.length && asciiLower(word) === option);
+}
+
+/** The differences from COMMAND DOCS of Redis 8.8, and Valkey's `NOSCORES`. */
+const missingOptions: ReadonlyMap<ByteString, ByteString> = new Map([
+  ['hscan', 'novalues'],
+  ['zscan', 'noscores'],
+  ['zrank', 'withscore'],
+  ['zrevrank', 'withscore'],
+  ['zinter', 'count'],
+  ['zinterstore', 'count'],
+  ['zunion', 'count'],
+  ['zunionstore', 'count'],
+]);
+
 /** Returns whether the first argument of a missing command is a key. Others may be secrets. */
 export function startsWithKey(name: ByteString): boolean {
   const family = redisCommands.get(name);
