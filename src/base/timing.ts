@@ -44,7 +44,7 @@ export const timing = {
   acceptMs: 1_000,
   /** A node must be reachable for this long before leadership returns to it. */
   steadyMs: 3_000,
-  /** That time quadruples, up to this, whenever the node's link breaks soon after it has led. */
+  /** The longest that a node waits for a partition that it keeps losing (`probation.ts`). */
   steadyMsMax: 600_000,
   /** Longer than it takes until a node has restarted and leads again. */
   leaderReturnMs: 10_000,

@@ -23,6 +23,7 @@ import {
   successor,
   transferTarget,
   transferToSuccessor,
+  wouldReturn,
 } from './leadership.ts';
 import { LeftOutNodes, type LeftOutNotice } from './left-out.ts';
 import { MemberMemories, type MemberMemory } from './member-memory.ts';
@@ -47,6 +48,7 @@ import {
 } from './membership.ts';
 import { PeerClocks, type PeerClocksOptions } from './peer-clocks.ts';
 import { PeerQuestions, type PeerQuestionsOptions } from './peer-questions.ts';
+import { Probation } from './probation.ts';
 import { SettingChanges } from './setting-changes.ts';
 import { type ComparisonOptions, StateComparison } from './state-comparison.ts';
 
@@ -76,6 +78,7 @@ export class Cluster {
   readonly #startMs: number;
   /** When the preferred leader last led, by partition. */
   readonly #ledMs = new Map<number, number>();
+  readonly #probations: readonly Probation[];
   #draining = false;
   #reportedDelayMs = 0;
 
@@ -89,6 +92,7 @@ export class Cluster {
     this.questions = new PeerQuestions(options, this);
     this.#addresses = new AddressBook(options);
     this.#acceptance = new Acceptance(options);
+    this.#probations = options.partitions.map((partition) => this.#createProbation(partition));
     const [meta] = options.partitions;
     this.#startMs = options.monotonicMs();
     if (meta === undefined) return;
@@ -265,7 +269,9 @@ export class Cluster {
     this.comparison.check([...this.peers.keys()]);
     for (const partition of this.#options.partitions) {
       const { id, ready, raft } = partition;
-      if (!ready || raft.transferring) continue;
+      if (raft.leader === NO_REPLICA || raft.transferring) continue;
+      this.#probations[id]?.noteLeader(nodeOf(raft.leader));
+      if (!ready) continue;
       const relief = findRelief(groupOf(partition), this.health);
       if (relief === undefined || !raft.transferLeadership(relief.to)) continue;
       const details = { partition: id, to: nodeOf(relief.to) };
@@ -497,30 +503,49 @@ export class Cluster {
     return recorded === 0 || heard > recorded ? undefined : recorded;
   }
 
+  #createProbation(partition: Partition): Probation {
+    const { id } = partition;
+    return new Probation({
+      partition: id,
+      monotonicMs: this.#options.monotonicMs,
+      log: this.#options.log,
+      wouldReturn: (change) =>
+        wouldReturn({ id, configuration: partition.raft.configuration }, change, {
+          pinnedTo: this.#pinOf(id),
+          preferredIds: this.#preferredIds,
+          hasOnePartition: !this.#spreadsLeaders,
+        }),
+    });
+  }
+
   #transferToPreferred(partition: Partition, members: readonly Member[]): void {
     const staying = new Set(
       members.filter(({ role }) => role === 'voter').map(({ nodeId }) => nodeId),
     );
     if (staying.size === 0) return;
     const preferredIds = this.#preferredIds;
+    const pinnedTo = this.#pinOf(partition.id);
+    const probation = this.#probations[partition.id];
     const target = transferTarget(groupOf(partition), {
       self: this.#options.nodeId,
       stays: (nodeId) => staying.has(nodeId),
-      pinnedTo: this.#pinOf(partition.id),
+      pinnedTo,
       preferredIds,
       hasOnePartition: !this.#spreadsLeaders,
       isSteady: (id) =>
         isFit(this.health, id) &&
-        this.health.mayLeadAgain(id) &&
+        this.health.isSteady(id, timing.steadyMs) &&
+        (id === pinnedTo || probation?.isOver(id) === true) &&
         this.comparison.trusts(id, partition) &&
         // A node with another list could pass the partition back.
         preferredIdsOf(this.settings.of(id)).join() === preferredIds.join(),
     });
     if (target === undefined) return;
+    // The target may fail before this node has seen it lead.
+    probation?.noteLeader(nodeOf(target));
     // Drop the pin after one transfer. A node that missed it would transfer the partition back, and
     // the two would alternate.
-    if (this.#pinOf(partition.id) === nodeOf(target)) this.#pins.delete(partition.id);
-    this.health.noteReturn(nodeOf(target));
+    if (pinnedTo === nodeOf(target)) this.#pins.delete(partition.id);
     partition.raft.transferLeadership(target);
     this.#options.onProgress();
   }

@@ -1,4 +1,3 @@
-import type { Log } from '../base/log.ts';
 import { timing } from '../base/timing.ts';
 import type { UsersFileState } from '../commands/server/cluster-view.ts';
 import { isReachable, type NodeState } from '../commands/server/node-state.ts';
@@ -28,7 +27,6 @@ export interface HealthOptions {
   readonly tlsReport?: () => TlsReport | undefined;
   /** Called when a peer reports that it has loaded other certificates. */
   readonly onPeerReload?: (nodeId: number) => void;
-  readonly log: Log;
   /** Returns false if the message was dropped. */
   readonly sendControl: (nodeId: number, body: Buffer) => boolean;
 }
@@ -46,9 +44,6 @@ interface Peer {
   sent: Buffer | undefined;
   /** Since when another node has reached the peer, but this one hasn't. */
   missedSinceMs: number | undefined;
-  /** How long the peer must be steady before it gets its partitions back, and when it last did. */
-  probationMs: number;
-  returnedMs: number | undefined;
 }
 
 /**
@@ -158,25 +153,6 @@ export class Health {
     return this.stateOf(nodeId) === 'up' && this.#options.monotonicMs() - sinceMs >= msMin;
   }
 
-  /**
-   * Whether leadership may return to the node. Some links fail only under a leader's traffic, for
-   * example with a wrong MTU, so each return that ends with a broken link delays the next one.
-   */
-  mayLeadAgain(nodeId: number): boolean {
-    return this.isSteady(nodeId, this.#peers.get(nodeId)?.probationMs ?? timing.steadyMs);
-  }
-
-  noteReturn(nodeId: number): void {
-    this.#getPeer(nodeId).returnedMs = this.#options.monotonicMs();
-  }
-
-  /** A process that has ended says nothing about its links. */
-  noteCrash(nodeId: number): void {
-    const peer = this.#getPeer(nodeId);
-    peer.probationMs = timing.steadyMs;
-    peer.returnedMs = undefined;
-  }
-
   /** Returns the nodes that this one reaches, but that one doesn't. */
   unreachedBy(nodeId: number): readonly number[] {
     const reached = this.#findReport(nodeId)?.reached;
@@ -203,9 +179,7 @@ export class Health {
   linkDown(nodeId: number, direction: LinkDirection): void {
     const peer = this.#peers.get(nodeId);
     if (peer === undefined || !peer.links.delete(direction)) return;
-    const nowMs = this.#options.monotonicMs();
-    if (peer.links.size === 1) peer.sinceMs = nowMs;
-    if (peer.returnedMs !== undefined) this.#judgeReturn(nodeId, nowMs - peer.returnedMs);
+    if (peer.links.size === 1) peer.sinceMs = this.#options.monotonicMs();
     if (direction === 'incoming') peer.report = undefined;
     else peer.sent = undefined;
   }
@@ -266,18 +240,6 @@ export class Health {
   /** Whether this node's disk is much slower than another voter's. It may also be stalled. */
   get isDiskSlow(): boolean {
     return this.#isDiskSlow;
-  }
-
-  #judgeReturn(nodeId: number, ledMs: number): void {
-    const peer = this.#getPeer(nodeId);
-    const longerMs = Math.min(4 * peer.probationMs, timing.steadyMsMax);
-    // A single break may be a restart.
-    const isRepeated = peer.probationMs > timing.steadyMs;
-    peer.returnedMs = undefined;
-    peer.probationMs = ledMs < timing.leaderReturnMs ? longerMs : timing.steadyMs;
-    if (!isRepeated || ledMs >= timing.leaderReturnMs) return;
-    const message = "a peer's link breaks whenever it leads; check the MTU and its CPU and network";
-    this.#options.log(message, { peer: nodeId, nextAttemptMs: longerMs }, 'warn');
   }
 
   #linkStateOf(nodeId: number): NodeState {
@@ -355,8 +317,6 @@ export class Health {
       report: undefined,
       sent: undefined,
       missedSinceMs: undefined,
-      probationMs: timing.steadyMs,
-      returnedMs: undefined,
     };
     this.#peers.set(nodeId, peer);
     return peer;

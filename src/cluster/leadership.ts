@@ -8,6 +8,7 @@ import {
   type ReplicaId,
 } from '../raft/types.ts';
 import type { Health } from './health.ts';
+import type { LeaderChange } from './probation.ts';
 
 export interface LedGroup {
   readonly id: number;
@@ -71,6 +72,18 @@ export function transferTarget(group: LedGroup, candidates: Candidates): Replica
     if (isSteady(nodeOf(id)) && mayLead(group, id)) return id;
   }
   return undefined;
+}
+
+/** Whether `transferTarget` would undo a change of leader once the former leader is steady. */
+export function wouldReturn(
+  { id, configuration }: Pick<LedGroup, 'id' | 'configuration'>,
+  { from, to }: LeaderChange,
+  choice: Pick<Candidates, 'pinnedTo' | 'preferredIds' | 'hasOnePartition'>,
+): boolean {
+  if (to === choice.pinnedTo) return false;
+  const ranked = rankCandidates(id, configuration.voters, choice.preferredIds ?? []).map(nodeOf);
+  if (!ranked.includes(to)) return ranked.includes(from);
+  return !choice.hasOnePartition && from === ranked[0];
 }
 
 /** Returns the most up-to-date voter that can take over when this node stops or leaves. */

@@ -19,7 +19,6 @@ class Member {
   readonly heardMs = new Map<number, number>();
   readonly partition: Partition;
   readonly health: Health;
-  readonly lines: string[] = [];
   writeMs = 0;
   writingMs = 0;
   /** The last entry on its disk. */
@@ -68,7 +67,6 @@ class Member {
       usersFileState: () => this.usersFile,
       onPeerReload: (id) => this.reloadedIds.push(id),
       diskTimes: () => this.disk.times,
-      log: (message) => this.lines.push(message),
       sendControl: (to, body) => {
         const message = decodeControl(body);
         this.sentCount += 1;
@@ -283,24 +281,6 @@ describe('links', () => {
     const { health, partition } = trio.at(2);
     const counted = ids.map((id) => health.acknowledges(partition, replicaOf(id, 1)));
     expect(counted).toEqual([true, true, false]);
-  });
-
-  test('leadership returns later each time that it breaks a link, unless by a crash', () => {
-    const trio = new Trio();
-    const { health } = trio.at(1);
-    const waitAfter = (event: () => void): number => {
-      health.noteReturn(2);
-      trio.pass(2_000);
-      trio.cut(2, 1);
-      event();
-      trio.link(2, 1);
-      const startMs = trio.nowMs;
-      while (!health.mayLeadAgain(2)) trio.pass(1_000);
-      return trio.nowMs - startMs;
-    };
-    const events = [() => {}, () => {}, () => health.noteCrash(2)];
-    expect(events.map(waitAfter)).toEqual([12_000, 48_000, 3_000]);
-    expect(trio.at(1).lines[0]).toContain('link breaks whenever it leads');
   });
 
   test('a peer is steady only once both links have lasted for some time', () => {

@@ -338,7 +338,7 @@ function leaderOfOne(id: number) {
   const cluster = clusterOf(partitions, clock);
   for (const nodeId of [2, 3]) connect(cluster, hello(nodeId, 1));
   clock.nowMs = timing.steadyMs;
-  return { cluster, partitions, targets };
+  return { cluster, partitions, targets, raft, clock };
 }
 
 test('an operator moves leadership to a node once, not again after it has moved back', () => {
@@ -348,6 +348,22 @@ test('an operator moves leadership to a node once, not again after it has moved 
   // The first transfer failed and the second one succeeded. Later, the leadership moved back.
   for (let look = 0; look < 3; look += 1) cluster.maintain();
   expect(targets).toEqual([2, 2]);
+});
+
+test('a leader counts the losses that it saw as a follower, and its failed transfers', () => {
+  // By default, node 3 should lead this partition.
+  const { cluster, targets, raft, clock } = leaderOfOne(2);
+  for (const nodeId of [3, 2, 3, 1]) {
+    raft.leader = replicaOf(nodeId, 1);
+    cluster.checkHealth();
+  }
+  const transferCountAfter = (ms: number): number => {
+    clock.nowMs += ms;
+    cluster.maintain();
+    cluster.checkHealth();
+    return targets.length;
+  };
+  expect([11_999, 1, 47_999, 1].map(transferCountAfter)).toEqual([0, 1, 1, 2]);
 });
 
 test('an operator who wants a leader to stay can pin it with a transfer to itself', () => {

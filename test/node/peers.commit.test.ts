@@ -56,7 +56,7 @@ async function linked() {
     hello: () => helloOf(1),
     accept: () => undefined,
     linkUp: () => undefined,
-    health: { linkDown: () => undefined, noteCrash: () => undefined },
+    health: { linkDown: () => undefined },
     helloOf: () => undefined,
     peers: new Map([[2, peer.address]]),
   } as unknown as Cluster;
