@@ -1,6 +1,9 @@
 import type { Command, Option } from 'commander';
 import { table } from './reference-tables.ts';
 
+/** The page explains these flags once, so a command only has them in its usage line. */
+const commonFlags = ['--json', '--quoted-input'];
+
 /** Returns the table of the options that every command has for its connection. */
 export function connectionOptionTable(options: readonly Option[]): string {
   const rows = options.map((option) => {
@@ -35,8 +38,11 @@ export function commandSections(
       // `dev` doesn't connect, so its `--port` has another meaning.
       const connects = options.filter(isShared).length === shared.length;
       const own = options.filter((option) => !isSetting(option) && !(connects && isShared(option)));
-      const rows = own.map((option) => [`\`${option.flags}\``, meaningOf(option)]);
-      const usage = `${path} ${command.usage()}`;
+      const rows = own
+        .filter(({ flags }) => !commonFlags.includes(flags))
+        .map((option) => [`\`${option.flags}\``, meaningOf(option)]);
+      const common = commonFlags.filter((each) => own.some(({ flags }) => flags === each));
+      const usage = [path, ...common.map((each) => `[${each}]`), command.usage()].join(' ');
       const parts = [
         `### \`${path}\`\n`,
         `${command.description()}\n`,
@@ -92,10 +98,7 @@ export function alertSections(yaml: string): string {
       const [name] = rule.split('\n');
       const severity = required('severity');
       const wait = findField(rule, 'for');
-      const time =
-        wait === undefined
-          ? 'as soon as its condition is met'
-          : `once its condition has held for ${inWords(wait)}`;
+      const time = wait === undefined ? 'immediately' : `after ${inWords(wait)}`;
       const advice = required('runbook').replaceAll(
         /docs\/([\w/-]+\.md)(#[\w-]+)?/g,
         '[$1](../$1$2)',
@@ -104,8 +107,7 @@ export function alertSections(yaml: string): string {
         `## ${name}\n`,
         `${required('description')}\n`,
         `**What to do:** ${advice}\n`,
-        `This alert has severity \`${severity}\` and fires ${time}. The condition is:\n`,
-        `\`\`\`text\n${required('expr')}\n\`\`\`\n`,
+        `This alert has severity \`${severity}\` and fires ${time}.\n`,
       ].join('\n');
     })
     .join('\n');
