@@ -2,6 +2,7 @@ import { existsSync, readdirSync, readFileSync } from 'node:fs';
 import { posix } from 'node:path';
 import { fileURLToPath } from 'node:url';
 import { expect, test } from 'vitest';
+import { sidebarOf } from '../docs/.vitepress/sidebar.ts';
 import { layers } from './tidy/layer-rules.ts';
 
 const root = fileURLToPath(new URL('..', import.meta.url));
@@ -44,10 +45,10 @@ function linksOf(text: string): readonly string[] {
   return [...links].map(([, inline, reference]) => inline ?? reference ?? '');
 }
 
-/** Returns the anchors that GitHub generates for headings. No page here uses a heading twice. */
+/** Returns explicit anchors, and those that GitHub gives headings. No page repeats a heading. */
 function anchorsOf(text: string): readonly string[] {
-  return [...withoutCode(text).matchAll(/^#+ (.+)$/gm)].map(([, heading = '']) =>
-    heading
+  return [...withoutCode(text).matchAll(/^#+ (.+)$|<a id="(.+?)">/gm)].map(([, heading, id]) =>
+    (heading ?? id ?? '')
       .toLowerCase()
       .replaceAll(/[^\w\- ]/g, '')
       .replaceAll(' ', '-'),
@@ -149,6 +150,12 @@ test('every page that a message, an alert or a deployment file names exists', ()
   expect(brokenMentions(text)).toEqual([]);
 });
 
+test('every page and anchor that a release cites still exists', () => {
+  const cited = readFileSync(`${root}/test/surface/cited-pages.txt`, 'utf8');
+  expect(cited).toContain('docs/operate/recover.md#');
+  expect(brokenMentions(cited)).toEqual([]);
+});
+
 test('a message that names a missing page or heading is detected', () => {
   expect(brokenMentions('see docs/start.md, docs/lost.md or docs/start.md#lost.')).toEqual([
     'mention: docs/lost.md',
@@ -212,6 +219,27 @@ test('every page of docs can be reached from the README', () => {
   }
   const inDocs = [...pages.keys()].filter((path) => path.startsWith('docs/'));
   expect(inDocs.filter((path) => !reached.has(path))).toEqual([]);
+});
+
+const sidebar = sidebarOf(pages.get('docs/README.md') ?? '');
+
+test('the sidebar lists every page of docs once', () => {
+  const listed = sidebar
+    .flatMap(({ items = [] }) => items.flatMap((item) => item.items ?? item))
+    .map(({ link = '' }) => link.slice(1));
+  const inDocs = (all: readonly string[]) => all.filter((path) => path.startsWith('docs/')).sort();
+  expect(inDocs(['docs/README.md', ...listed])).toEqual(inDocs([...pages.keys()]));
+});
+
+test('the sidebar starts with a path of at most ten pages and 12,000 words', () => {
+  const texts = sidebar[0]?.items?.map(({ link = '' }) => pages.get(link.slice(1))) ?? [];
+  expect(texts).toContain(pages.get('docs/operate/production.md'));
+  expect(texts.length).toBeLessThanOrEqual(10);
+  expect(texts.join(' ').split(/\s+/).length).toBeLessThanOrEqual(12_000);
+});
+
+test("the site's lock file names no registry", () => {
+  expect(readFileSync(`${root}/docs/package-lock.json`, 'utf8')).not.toContain('"resolved"');
 });
 
 test('the README fits on a few screens', () => {

@@ -91,32 +91,46 @@ export async function writePages(files: readonly string[]): Promise<void> {
     await writeFile(readme, replaceZooKeeperHeadline(await readFile(readme, 'utf8'), zookeeper));
   }
   if (last === undefined || targets === undefined || failover === undefined) return;
-  const headline = `${rateHeadline(last.machine, targets)} ${failoverHeadline(failover)}`;
-  await writeFile(readme, replaceHeadline(await readFile(readme, 'utf8'), headline));
+  const text = replaceRedisHeadline(await readFile(readme, 'utf8'), last.machine, targets);
+  await writeFile(readme, replaceLine(text, 'In a failover, ', failoverHeadline(failover)));
 }
 
-/** Replaces the README's section "Speed", up to the line that links to the benchmark. */
-export function replaceHeadline(readme: string, headline: string): string {
-  const figures = /(?<=^## Speed\n\n)(.+\n)+(?=\[.+\]\(docs\/benchmark\.md\))/m;
-  if (!figures.test(readme)) throw new Error('the README has no figures in a section "Speed"');
-  return readme.replace(figures, `${headline}\n`);
+/** Replaces the README's line that begins with `start`. */
+export function replaceLine(readme: string, start: string, line: string): string {
+  const old = readme.split('\n').find((each) => each.startsWith(start));
+  if (old === undefined) throw new Error(`the README has no line that starts with "${start}"`);
+  return readme.replace(old, line);
 }
 
-/** Replaces the README's line that links to the comparison with ZooKeeper. */
+/** Replaces the figures in a row of the README's table "Speed". */
+function replaceRow(readme: string, label: string, cells: readonly string[]): string {
+  return replaceLine(readme, `| ${label} |`, `| ${[label, ...cells].join(' | ')} |`);
+}
+
+export function replaceRedisHeadline(
+  readme: string,
+  { cores, node }: Pick<Machine, 'cores' | 'node'>,
+  results: TargetResults,
+): string {
+  const rates = (name: RowName): string =>
+    (['Fencepost', 'Redis'] as const)
+      .map((entrant) => format(get(results, name, 'perSecond', entrant)))
+      .join(' vs. ');
+  const start = 'Locks that 50 clients acquire and release per second';
+  const machine = `${cores} shared cores with Node.js ${Number.parseInt(node.slice(1), 10)}`;
+  const text = replaceLine(readme, start, `${start}, on ${machine}:`);
+  return replaceRow(text, 'Redis that syncs every write', [
+    rates('release'),
+    `${rates('cluster')} with Redlock`,
+  ]);
+}
+
 export function replaceZooKeeperHeadline(readme: string, results: ZooKeeperResults): string {
-  const link = '[ZooKeeper](docs/benchmark.md#compared-with-zookeeper)';
-  const line = readme.split('\n').find((each) => each.includes(link));
-  if (line === undefined) throw new Error(`the README has no line with ${link}`);
-  const ratio = ({ fencepost, zookeepers }: Comparison): string => {
-    const controls = zookeepers[0]?.samples ?? [];
-    return median(ratiosByRound({ samples: fencepost, controls }, 'perSecond')).toFixed(1);
-  };
-  return readme.replace(
-    line,
-    `Unlike Redis, ${link} also keeps its locks through a failover. Fencepost reaches ` +
-      `${ratio(results.single)} times its rate on one node, ` +
-      `and ${ratio(results.cluster)} times on three.`,
-  );
+  const rates = ({ fencepost, zookeepers }: Comparison): string =>
+    [fencepost, zookeepers[0]?.samples]
+      .map((samples) => format(findMedian(samples, 'perSecond') ?? Number.NaN))
+      .join(' vs. ');
+  return replaceRow(readme, 'ZooKeeper', [results.single, results.cluster].map(rates));
 }
 
 /** Replaces the text between `<!-- generated: NAME -->` and `<!-- end -->`. */
@@ -181,19 +195,6 @@ function machineBlock({ machine, options }: Saved, versions: string): string {
 
 function redisVersions({ redis, valkey }: Machine): string {
   return `Redis ${redis}${valkey ? `, Valkey ${valkey}` : ''}`;
-}
-
-function rateHeadline({ cores, node }: Machine, results: TargetResults): string {
-  const rate = (name: RowName, entrant?: EntrantName): string =>
-    format(get(results, name, 'perSecond', entrant));
-  return (
-    `On ${cores} shared cores with Node.js ${Number.parseInt(node.slice(1), 10)}, ` +
-    `50 clients acquire and release ${rate('release')} locks per second on one node, ` +
-    `compared with ${rate('release', 'Redis')} on a Redis server that also syncs every write.\n` +
-    `A three-node cluster on the same cores handles ${rate('cluster')} per second. ` +
-    `A Redlock library reaches ${rate('list')} per second on those three nodes, ` +
-    `compared with ${rate('list', 'Redis')} on three\nRedis servers.`
-  );
 }
 
 export function failoverHeadline(results: readonly FailoverResult[]): string {

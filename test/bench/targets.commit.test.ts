@@ -6,7 +6,8 @@ import { parseOptions } from './options.ts';
 import {
   failoverHeadline,
   replaceBlocks,
-  replaceHeadline,
+  replaceLine,
+  replaceRedisHeadline,
   replaceZooKeeperHeadline,
   zooKeeperLines,
 } from './pages.ts';
@@ -68,8 +69,15 @@ test("the README reports the gaps and errors of Fencepost's failovers only", () 
 
 test("a report finds the README's figures", () => {
   const readme = readFileSync(`${repositoryFolder()}/README.md`, 'utf8');
-  expect(replaceHeadline(readme, 'new')).toContain('## Speed\n\nnew\n[');
-  expect(() => replaceHeadline('## Speed\n', 'new')).toThrow('has no figures');
+  const row = (perSecond: number) => ({
+    Fencepost: [{ perSecond, cpuMicros: 1 }],
+    Redis: [{ perSecond: 9, cpuMicros: 1 }],
+  });
+  const results = { leases: 0, rows: { release: row(7), cluster: row(3) } };
+  const written = replaceRedisHeadline(readme, { cores: 8, node: 'v24.1.0' }, results);
+  expect(written).toContain('on 8 shared cores with Node.js 24:');
+  expect(written).toContain('| 7 vs. 9 | 3 vs. 9 with Redlock |');
+  expect(replaceLine(readme, 'In a failover, ', 'new')).toContain('\nnew\n');
 });
 
 test('--zookeeper --docs measures only the comparison with ZooKeeper', () => {
@@ -78,7 +86,7 @@ test('--zookeeper --docs measures only the comparison with ZooKeeper', () => {
   expect(() => parseOptions(['--zookeeper', '--rows', 'set'])).toThrow('--zookeeper excludes');
 });
 
-test("a report divides Fencepost's rate by ZooKeeper's, and one on Redis keeps that line", () => {
+test("a report divides Fencepost's rate by ZooKeeper's, and gives the README both rates", () => {
   const samples = (...rates: number[]) => rates.map((perSecond) => ({ perSecond, cpuMicros: 1 }));
   const zookeepers = [{ heapMibMax: 64, samples: samples(20, 10, 30) }];
   const results = {
@@ -88,8 +96,8 @@ test("a report divides Fencepost's rate by ZooKeeper's, and one on Redis keeps t
   };
   expect(zooKeeperLines(results)[2]?.at(-1)).toBe('2.00 (0.50 to 3.00)');
   const readme = readFileSync(`${repositoryFolder()}/README.md`, 'utf8');
-  const written = replaceHeadline(replaceZooKeeperHeadline(readme, results), 'new');
-  expect(written).toContain('2.0 times its rate on one node, and 0.5 times on three.');
+  const written = replaceZooKeeperHeadline(readme, results);
+  expect(written).toContain('| ZooKeeper | 20 vs. 20 | 10 vs. 20 |');
   expect(() => replaceZooKeeperHeadline('', results)).toThrow('has no line');
 });
 

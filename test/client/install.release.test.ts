@@ -1,17 +1,8 @@
-import { exec } from 'node:child_process';
-import {
-  cpSync,
-  existsSync,
-  mkdirSync,
-  mkdtempSync,
-  readFileSync,
-  rmSync,
-  writeFileSync,
-} from 'node:fs';
+import { mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import { promisify } from 'node:util';
 import { afterAll, beforeAll, describe, expect, test, vi } from 'vitest';
+import { copyWorkingTree, shell } from '../harness/clone.ts';
 import { repositoryFolder } from '../harness/product.ts';
 import { RunningProcess } from '../harness/running-process.ts';
 import { startServer } from '../harness/server-process.ts';
@@ -24,18 +15,6 @@ const { version } = JSON.parse(readFileSync(join(root, 'package.json'), 'utf8'))
 let folder: string;
 let clone: string;
 
-/** Runs a command as in a user's shell, without the variables that `npm run` has set. */
-async function shell(cwd: string, command: string, variables = {}): Promise<string> {
-  const ofThisRun = /^npm_(config_(local_prefix|prefix|global_prefix)|package_|lifecycle_)/;
-  const inherited = Object.entries(process.env).filter(([name]) => !ofThisRun.test(name));
-  const path = process.env.PATH?.split(':').filter((each) => !each.endsWith('node_modules/.bin'));
-  const env = { ...Object.fromEntries(inherited), PATH: path?.join(':'), ...variables };
-  const { stdout, stderr } = await promisify(exec)(command, { cwd, env }).catch((failure) => {
-    throw new Error(`${failure.message}\n${failure.stdout}`);
-  });
-  return stdout + stderr;
-}
-
 function createProject(): string {
   const project = mkdtempSync(join(folder, 'project-'));
   writeFileSync(join(project, 'package.json'), '{}');
@@ -46,10 +25,7 @@ function createProject(): string {
 beforeAll(async () => {
   folder = mkdtempSync(join(tmpdir(), 'fencepost-install-'));
   clone = join(folder, 'a clone');
-  const files = await shell(root, 'git ls-files --cached --others --exclude-standard');
-  for (const file of files.trim().split('\n')) {
-    if (existsSync(join(root, file))) cpSync(join(root, file), join(clone, file));
-  }
+  await copyWorkingTree(clone);
   const author = '-c user.name=test -c user.email=test@localhost -c commit.gpgsign=false';
   await shell(clone, `git init -q && git add -A && git ${author} commit -qm copy`);
   await shell(clone, 'npm install && npm pack --pack-destination .. && npm run pack:client ..');
