@@ -17,9 +17,9 @@ export const NO_SHARD_COUNTS: ErrorReply = error(
 );
 
 /**
- * Returns whether the key stores the expiry of a reader's outermost hold. The read lock has one
+ * Returns whether the key stores the expiry of a reader's hold. The read lock has one
  * such key for each hold, in addition to its hash.
  */
-export function timesOutermostRead(key: ByteString): boolean {
-  return key.endsWith(':rwlock_timeout:1');
+export function timesRead(key: ByteString): boolean {
+  return /:rwlock_timeout:\d+$/.test(key);
 }

@@ -50,6 +50,7 @@ export class PoolStory extends Story<PoolStyle> {
         this.#repeatAndAcquire,
         this.#resendUnlock,
         this.#undoEntry,
+        this.#leaveNested,
       );
     }
     await Promise.all(this.#idle.map((wire) => wire.send({ args: ['PING'] })));
@@ -171,6 +172,18 @@ export class PoolStory extends Story<PoolStyle> {
     await undone;
     await this.#expectHeld();
     await this.#call(this.#release(thread));
+  }
+
+  /** The inner and the outer unlock time out, and the next job enters through another node. */
+  async #leaveNested(): Promise<undefined> {
+    const { network, style, key } = this.options;
+    await this.#holdUntilFault(2);
+    const timeout = { ms: 250, closes: network.timeline.prng.oneIn(2) };
+    await this.#call(this.#release(thread), timeout);
+    await this.#call(this.#release(thread), timeout);
+    this.#expectGrant(await this.insist([style.acquire(key, thread)]));
+    await this.#expectHeld();
+    await this.insist([this.#release(thread)]);
   }
 
   async #holdUntilFault(holdCount: number): Promise<void> {

@@ -3,6 +3,7 @@ import type { Edit, Mutant } from './mutant.ts';
 const pauses = 'src/policies/late/pauses.ts';
 const execution = 'src/execution/execution.ts';
 const rule = 'src/policies/late/lateness.ts';
+const holds = 'src/policies/late/holds.ts';
 const writes = 'src/policies/late/recent-writes.ts';
 
 /** The comparison's delayed programs find these. `seed` is known to catch the mutant. */
@@ -157,19 +158,60 @@ export const lateMutants: readonly Mutant[] = [
   ),
   locked('late-unlock-dropped', 'a renewal overtakes the unlock of a reentrant lock', 1, {
     file: rule,
-    from: 'if (unlocksSameLease(change, meanwhile))',
+    from: 'if (unlocksOldHold(change, meanwhile))',
     to: 'if (false)',
   }),
-  locked('unlock-ignores-token', 'a late unlock ends a lease with a newer token', 1, {
-    file: writes,
-    from: 'isLateUnlock || grantsHash(change.before, change.after)',
-    to: 'isLateUnlock',
+  locked('unlock-ignores-lease', 'a late unlock ends a newer lease', 1, {
+    file: holds,
+    from: 'isNew(ALL_HOLDS)',
+    to: 'false',
   }),
-  locked('unlock-counts-twice', 'a repeated late unlock ends the outer hold', 1, {
-    file: writes,
-    from: 'isLateUnlock || grantsHash(',
-    to: 'grantsHash(',
+  locked('entry-not-dated', 'a late unlock ends a newer hold in an older hash', 1, {
+    file: holds,
+    from: 'nameOf(field, from + 1)',
+    to: 'nameOf(field, 0)',
   }),
+  locked('entry-dates-field', 'a further entry makes the older holds look new', 1, {
+    file: holds,
+    from: 'nameOf(field, from + 1)',
+    to: 'nameOf(field, 1)',
+  }),
+  locked('reader-dates-hash', 'a reader that joins or leaves makes all holds look new', 1, {
+    file: holds,
+    from: '!counts.some(joinsOrLeaves)',
+    to: 'true',
+  }),
+  locked('unlock-counts-twice', 'a repeated late unlock ends a newer hold', 1, {
+    file: writes,
+    from: 'if (unlock !== undefined)',
+    to: 'if (false)',
+  }),
+  locked('outer-unlock-dropped', 'one late unlock uses up all older holds', 1, {
+    file: holds,
+    from: 'Math.max(to - newCount, 0) + 1',
+    to: '1',
+  }),
+  locked('read-timer-overtakes', 'a renewal overtakes the unlock of a read lock', 1, {
+    file: rule,
+    from: '!redisson.timesRead(key)',
+    to: 'true',
+  }),
+  locked('new-read-timer-deleted', 'a late unlock deletes the expiry of a newer read hold', 1, {
+    file: rule,
+    from: 'movedHolds.length > 0',
+    to: 'false',
+  }),
+  compared(
+    'earlier-leader-holds',
+    'a new leader forgets which holds have begun',
+    1,
+    {
+      file: writes,
+      from: 'this.#noteHolds(collection, begunHolds(change), index);',
+      to: ';',
+    },
+    'hash lock',
+  ),
   locked('hung-up-client-locks', 'a client that has hung up gets a free lock', 1, {
     file: rule,
     from: 'late.hasHungUp && hasResult',
@@ -193,7 +235,7 @@ export const lateMutants: readonly Mutant[] = [
   {
     name: 'dropped-entry-undone',
     breaks: 'the unlock for a dropped entry ends the outer hold',
-    edits: [{ file: writes, from: 'if (changesFields)', to: 'if (false)' }],
+    edits: [{ file: writes, from: 'enteredHolds(change)', to: '[]' }],
     catcher: 'comparison',
     client: 'pooled reentrant',
   },

@@ -1,4 +1,5 @@
 import { describe, expect, test } from 'vitest';
+import { packStrings } from '../../src/keyspace/collections/packed.ts';
 import type { AppliedEffect } from '../../src/keyspace/effect.ts';
 import { error, OK, type Reply } from '../../src/resp/reply.ts';
 import type { OpaquePacket } from '../../src/transport/packet.ts';
@@ -44,9 +45,10 @@ function start() {
         nowMs = untilMs;
         checker.packetRead(packet);
       },
-      run(atMs: number, token: number | 'removed' = 1): void {
-        const [key] = targetOf(write);
-        const lease = { key, type: 'string', value: '', token };
+      run(atMs: number, token: number | 'removed' = 1, holdCount = 1): void {
+        const [key, field] = targetOf(write);
+        const value = field === undefined ? '' : packStrings([field, `${holdCount}`]);
+        const lease = { key, type: field === undefined ? 'string' : 'hash', value, token };
         const change = token === 'removed' ? { kind: 'delete', key } : { kind: 'put', lease };
         const mark = { kind: 'put', lease: { key: `${markPrefix}${write.id}` } };
         // The cast is safe: the checker reads only these fields.
@@ -161,37 +163,39 @@ describe('LateChecker', () => {
 });
 
 /** Acquires a lock with the token 1. Its node then pauses from 1 s to 6 s. */
-function holdAndPause(acquisition: WriteKind) {
+function holdAndPause(acquisition: WriteKind, own: Partial<LateWrite> = {}, holdCount = 1) {
   const { checker, send, partition } = start();
   const connection = {};
-  const first = send({ sentMs: 0 }, { kind: acquisition }, connection);
-  first.run(1);
-  first.reply(2, OK);
+  for (let count = 1; count <= holdCount; count += 1) {
+    const entry = send({ sentMs: 0 }, { ...own, kind: acquisition }, connection);
+    entry.run(1, 1, count);
+    entry.reply(2, OK);
+  }
   const paused = { sentMs: 1_000, pauseMs: [1_000, 6_000] } as const;
   return {
     checker,
     partition,
     delayed: (kind: WriteKind, hungUpMs = Infinity) =>
-      send({ ...paused, hungUpMs }, { kind }, connection),
+      send({ ...paused, hungUpMs }, { ...own, kind }, connection),
     /** Uses another connection to the paused node. */
-    alsoDelayed: (kind: WriteKind) => send({ ...paused, sentMs: 1_100 }, { kind }),
-    meanwhile: (kind: WriteKind, token: number | 'removed') =>
-      send({ sentMs: 2_000 }, { kind }).run(2_001, token),
+    alsoDelayed: (kind: WriteKind) => send({ ...paused, sentMs: 1_100 }, { ...own, kind }),
+    meanwhile: (kind: WriteKind, token: number | 'removed', count = 1) =>
+      send({ sentMs: 2_000 }, { ...own, kind }).run(2_001, token, count),
   };
 }
 
 describe('LateChecker with locks', () => {
-  test('accepts and counts a late unlock after a newer write with the same token', () => {
+  test('accepts and counts a late unlock after a further entry', () => {
     const { checker, delayed, meanwhile } = holdAndPause('enter');
-    meanwhile('enter', 1);
+    meanwhile('enter', 1, 2);
     delayed('unlock').run(6_000);
     expect([checker.unlockCount, checker.leftLocks.size]).toEqual([1, 0]);
   });
 
   test('negative control: rejects LATE for that unlock', () => {
     const { delayed, meanwhile } = holdAndPause('enter');
-    meanwhile('enter', 1);
-    expect(() => delayed('unlock').reply(6_000)).toThrow('while its lock keeps its token');
+    meanwhile('enter', 1, 2);
+    expect(() => delayed('unlock').reply(6_000)).toThrow('has an older hold');
   });
 
   test('accepts LATE from a new leader, and counts the lock that stays', () => {
@@ -201,27 +205,50 @@ describe('LateChecker with locks', () => {
     expect(checker.leftLocks.size).toBe(1);
   });
 
-  test('negative control: an unlock of a newer token may get LATE, but not run', () => {
+  test('negative control: an unlock of a newer hold may get LATE, but not run', () => {
     const { delayed, meanwhile } = holdAndPause('enter');
     meanwhile('unlock', 'removed');
     meanwhile('enter', 2);
     delayed('unlock').reply(6_000);
-    expect(() => delayed('unlock').run(6_000, 'removed')).toThrow('a newer token');
+    expect(() => delayed('unlock').run(6_000, 'removed')).toThrow('ends a newer hold');
   });
 
   test('accepts a second late unlock from the leader that has only committed the first', () => {
-    const { checker, partition, delayed, alsoDelayed } = holdAndPause('enter');
+    const { checker, partition, delayed, alsoDelayed, meanwhile } = holdAndPause('enter');
+    meanwhile('enter', 1, 2);
     alsoDelayed('unlock').run(6_000);
     partition.term += 1;
     delayed('unlock').run(6_000, 'removed');
     expect(checker.unlockCount).toBe(2);
   });
 
-  test('negative control: a second late unlock may get LATE, but not run', () => {
-    const { delayed, alsoDelayed } = holdAndPause('enter');
+  test('negative control: a second late unlock of one old hold may get LATE, but not run', () => {
+    const { delayed, alsoDelayed, meanwhile } = holdAndPause('enter');
+    meanwhile('enter', 1, 2);
     alsoDelayed('unlock').run(6_000);
     delayed('unlock').reply(6_000);
-    expect(() => delayed('unlock').run(6_000, 'removed')).toThrow('only one late unlock counts');
+    expect(() => delayed('unlock').run(6_000, 'removed')).toThrow('ends a newer hold');
+  });
+
+  test('negative control: the unlock of a second old hold may run, but not get LATE', () => {
+    const { delayed, alsoDelayed } = holdAndPause('enter', {}, 2);
+    alsoDelayed('unlock').run(6_000);
+    expect(() => delayed('unlock').reply(6_000)).toThrow('has an older hold');
+    delayed('unlock').run(6_000, 'removed');
+  });
+
+  test('negative control: rejects LATE for a reader after a renewal and a new token', () => {
+    const { delayed, meanwhile } = holdAndPause('enter', { reader: 'a' });
+    meanwhile('renew', 2);
+    expect(() => delayed('unlock').reply(6_000)).toThrow('has an older hold');
+  });
+
+  test('negative control: a read unlock after a further entry may get LATE, but not run', () => {
+    const { checker, delayed, meanwhile } = holdAndPause('enter', { reader: 'a' });
+    meanwhile('enter', 1, 2);
+    delayed('unlock').reply(6_000);
+    expect(checker.leftLocks.size).toBe(1);
+    expect(() => delayed('unlock').run(6_000)).toThrow('the expiry of a newer hold');
   });
 
   test.each(['setnx', 'klock'] as const)(

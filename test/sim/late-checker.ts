@@ -1,6 +1,7 @@
 import { limits } from '../../src/base/limits.ts';
 import { timing } from '../../src/base/timing.ts';
 import type { AppliedEffect } from '../../src/keyspace/effect.ts';
+import type { Lease } from '../../src/keyspace/lease.ts';
 import type { Reply } from '../../src/resp/reply.ts';
 import type { OpaquePacket } from '../../src/transport/packet.ts';
 import { isPartlyLateFlush } from './certainty.ts';
@@ -61,6 +62,10 @@ interface Run {
   readonly leaderCount: number;
   /** The key's token after the write; undefined if the write has removed the key. */
   readonly token: number | undefined;
+  /** The holds of its thread after the write, in a reentrant lock. */
+  readonly holdCount: number;
+  /** If the start of a pipeline has run in time, the rest is delayed from this position. */
+  readonly sincePosition: number;
   /** Set if the write was certainly late. Near the bounds, only `mayBeLate` is set. */
   readonly lateness: Lateness | undefined;
   readonly mayBeLate: boolean;
@@ -104,7 +109,7 @@ export class LateChecker {
   /** The committed writes of each key or element. */
   readonly #histories = new Map<string, Run[]>();
   /** By key, for the keys that exist. */
-  readonly #tokens = new Map<string, number>();
+  readonly #leases = new Map<string, Lease>();
   /** By connection. */
   readonly #acknowledged = new WeakMap<object, Acknowledged>();
   /** By connection: the position of its last write that may have run in time. */
@@ -153,11 +158,11 @@ export class LateChecker {
     term: number,
   ): void {
     for (const effect of effects) {
-      if (effect.kind === 'delete') this.#tokens.delete(effect.key);
+      if (effect.kind === 'delete') this.#leases.delete(effect.key);
       if (effect.kind !== 'put' || !effect.lease.key.startsWith(lateTag)) continue;
-      const { key, value, token } = effect.lease;
+      const { key, value } = effect.lease;
       this.#partition = partition;
-      this.#tokens.set(key, token);
+      this.#leases.set(key, effect.lease);
       if (key === counterKey) {
         this.#ran(Number(value) - this.#count, ranAtMicros, term);
         this.#count = Number(value);
@@ -222,7 +227,8 @@ export class LateChecker {
   #ran(id: number, atMicros: number, term: number): void {
     const sent = this.#get(id);
     const { write, journey } = sent;
-    const [key = ''] = targetOf(write);
+    const [key = '', field = ''] = targetOf(write);
+    const lease = this.#leases.get(key);
     const hasHungUp = journey.hungUpAtMicros <= atMicros + turnMicros;
     this.#runCount += 1;
     const run: Run = {
@@ -231,7 +237,9 @@ export class LateChecker {
       atMicros,
       term,
       leaderCount: this.#partition.leaders,
-      token: this.#tokens.get(key),
+      token: lease?.token,
+      holdCount: holdCountOf(lease, field),
+      sincePosition: this.#inTime.get(sent.connection) ?? 0,
       lateness: this.#findLateness(sent, atMicros),
       mayBeLate: hasHungUp || this.#mayBeOverdue(journey, atMicros),
       hasHungUp,
@@ -243,7 +251,7 @@ export class LateChecker {
     else {
       this.appliedCount += 1;
       if (write.kind === 'unlock') this.unlockCount += 1;
-      checkApplied(run, history, this.#inTime.get(sent.connection) ?? 0);
+      checkApplied(run, history);
     }
     history.push(run);
     if (run.token === undefined) this.leftLocks.delete(key);
@@ -257,12 +265,14 @@ export class LateChecker {
     if (previous === undefined) return;
     const history = this.#historyOf(sent);
     const newer = history.filter(({ position }) => position > previous.run.position);
-    const token = history.at(-1 - newer.length)?.token;
+    const { token, holdCount = 0 } = history.at(-1 - newer.length) ?? {};
     const keepsToken = token !== undefined && newer.every((run) => run.token === token);
-    const isRepeated = newer.some((run) => run.sent.write.kind === 'unlock' && run.mayBeLate);
-    const isRelease = write.kind === 'unlock' || write.kind === 'del';
-    if (isRelease && keepsToken && !isRepeated) this.leftLocks.add(targetOf(write)[0] ?? '');
+    const hasOldHold = write.kind === 'unlock' && newer.reduce(oldHoldsAfter, holdCount) > 0;
+    const leavesLock = hasOldHold || (write.kind === 'del' && keepsToken);
+    if (leavesLock) this.leftLocks.add(targetOf(write)[0] ?? '');
     if (!this.#isRemembered(previous, journey)) return;
+    // A renewal concerns the whole hash, so any other reader can overtake it.
+    if (write.kind === 'renew' && write.reader !== undefined) return;
     const acquires = needsFreeLock(write) || write.kind === 'enter';
     if (acquires && journey.hungUpAtMicros <= this.#options.nowMicros()) return;
     const describe = (): string =>
@@ -270,8 +280,17 @@ export class LateChecker {
     check(newer.length > 0, 'a late write that nothing has overtaken applies', describe);
     const isOvertaken = newer.some((run) => !isRemoval(run) || run.lateness === undefined);
     check(isOvertaken, 'a late removal overtakes no other late command', describe);
-    const mustCount = write.kind === 'unlock' && keepsToken && !isRepeated;
-    check(!mustCount, 'a late unlock applies while its lock keeps its token', describe);
+    const hasEntered = newer.some((run) => run.sent.write.kind === 'enter');
+    const needsTimer = write.reader !== undefined && hasEntered;
+    const mustCount = hasOldHold && !needsTimer && !this.#mayUndoDroppedEntry(sent);
+    check(!mustCount, 'a late unlock applies while its thread has an older hold', describe);
+  }
+
+  #mayUndoDroppedEntry(unlock: Sent): boolean {
+    const history = this.#historyOf(unlock);
+    return [...this.#sent.values()].some(
+      (each) => each.write.kind === 'enter' && !each.run && this.#historyOf(each) === history,
+    );
   }
 
   /** Returns whether the leader must know that a write is older than a request's delay. */
@@ -333,13 +352,9 @@ export class LateChecker {
   }
 }
 
-/**
- * Checks that a write which was certainly late was allowed to follow the earlier ones.
- *
- * @param sincePosition if the start of a pipeline has run in time, the rest is delayed from there
- */
-function checkApplied(run: Run, history: readonly Run[], sincePosition: number): void {
-  const { write, journey, connection } = run.sent;
+/** Checks that a write which was certainly late was allowed to follow the earlier ones. */
+function checkApplied(run: Run, history: readonly Run[]): void {
+  const { write, connection } = run.sent;
   if (write.kind === 'incr') return;
   const isAbandoned = needsFreeLock(write) && run.lateness === 'hang-up';
   check(!isAbandoned, 'a client that hung up gets no free lock', () => describeRun(run));
@@ -347,21 +362,46 @@ function checkApplied(run: Run, history: readonly Run[], sincePosition: number):
     if (earlier === undefined) return;
     throw new Violation(invariant, `after ${nameOf(earlier.sent)}, ${describeRun(run)}`);
   };
-  const isNewer = ({ sent, position }: Run): boolean =>
-    position > sincePosition && sent.journey.sentAtMicros > journey.arrivesAtMicros;
-  const rivals = history.filter((each) => each.sent.connection !== connection && overtakes(each));
-  const newer = rivals.findLast(isNewer);
+  const isRival = (each: Run): boolean =>
+    isNewer(each, run) && each.sent.connection !== connection && overtakes(each);
   if (write.kind !== 'unlock')
-    return forbid(newer, 'a late command never overwrites a newer write');
-  const grant = history.find(({ token }) => token === history.at(-1)?.token);
-  if (grant && isNewer(grant)) forbid(newer, 'a late unlock never applies to a newer token');
-  // Only the leader that has run an unlock knows that it was late.
-  const first = rivals.find(({ sent, lateness, term, atMicros, position }) => {
-    if (position < sincePosition) return false;
-    const isLateUnlock = sent.write.kind === 'unlock' && lateness !== undefined;
-    return isLateUnlock && term === run.term && atMicros > journey.arrivesAtMicros;
-  });
-  forbid(first, 'only one late unlock counts');
+    return forbid(history.findLast(isRival), 'a late command never overwrites a newer write');
+  const holds = holdsAfter(history, run.term);
+  if (holds.every((entry) => isNewer(entry, run)))
+    forbid(holds.find(isRival), 'a late unlock never ends a newer hold');
+  if (write.reader !== undefined)
+    forbid(holds.slice(-1).find(isRival), 'a late unlock never deletes the expiry of a newer hold');
+}
+
+function isNewer({ sent, position }: Run, late: Run): boolean {
+  const isSentLater = sent.journey.sentAtMicros > late.sent.journey.arrivesAtMicros;
+  return position > late.sincePosition && isSentLater;
+}
+
+/** Returns the entries whose holds a thread still has, as the leader of this term must know. */
+function holdsAfter(history: readonly Run[], term: number): readonly Run[] {
+  const holds: Run[] = [];
+  for (const run of history) {
+    const { kind } = run.sent.write;
+    // The count shows whether the earlier holds have expired.
+    if (kind === 'enter') holds.splice(run.holdCount - 1, holds.length, run);
+    if (kind !== 'unlock') continue;
+    // Only the leader that has run an unlock knows that it was late.
+    const isLate = run.lateness !== undefined && run.term === term;
+    holds.splice(isLate ? holds.findLastIndex((entry) => !isNewer(entry, run)) : -1, 1);
+  }
+  return holds;
+}
+
+/** Returns how many of the holds from before a delay have certainly outlasted a write. */
+function oldHoldsAfter(oldCount: number, { sent, holdCount, mayBeLate }: Run): number {
+  if (sent.write.kind === 'unlock' && mayBeLate) return oldCount - 1;
+  return Math.min(oldCount, sent.write.kind === 'enter' ? holdCount - 1 : holdCount);
+}
+
+function holdCountOf(lease: Lease | undefined, field: string): number {
+  const strings = lease?.type === 'hash' ? stringsOf(lease) : [];
+  return strings.includes(field) ? Number(strings[strings.indexOf(field) + 1]) : 0;
 }
 
 /** No client relies on a write after it has hung up, or on a late removal. */
@@ -369,7 +409,8 @@ function overtakes(run: Run): boolean {
   return !run.hasHungUp && !(run.mayBeLate && isRemoval(run));
 }
 
-function isRemoval({ sent, token }: Run): boolean {
+function isRemoval({ sent, token, holdCount }: Run): boolean {
+  if (sent.write.kind === 'unlock') return holdCount === 0;
   return token === undefined || sent.write.kind === 'hdel';
 }
 

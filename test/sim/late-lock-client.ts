@@ -5,28 +5,44 @@ import type { LateClientOptions } from './late-client.ts';
 import { type LateWrite, lateTag, requestsOf, type WriteKind } from './late-write.ts';
 import { check } from './violation.ts';
 
+type Step = WriteKind | Pick<LateWrite, 'kind' | 'reader'>;
+
 /** The writes of one lock in one round. */
 interface Plot {
   /** These are acknowledged before the delay. */
-  readonly before?: readonly WriteKind[];
+  readonly before?: readonly Step[];
   /** These go through the two connections to the delayed node. */
-  readonly first: readonly WriteKind[];
-  readonly second?: readonly WriteKind[];
+  readonly first: readonly Step[];
+  readonly second?: readonly Step[];
   /** These go through any node during the delay. */
-  readonly meanwhile?: readonly WriteKind[];
+  readonly meanwhile?: readonly Step[];
 }
+
+/** The steps of two readers. */
+const a = (kind: WriteKind): Step => ({ kind, reader: 'a' });
+const b = (kind: WriteKind): Step => ({ kind, reader: 'b' });
 
 const plots: readonly Plot[] = [
   // One thread hands the lock over to another one.
   { before: ['setnx'], first: ['del'], second: ['setnx'] },
   { before: ['enter'], first: ['unlock'], second: ['enter'] },
-  // The lock keeps its token.
+  // The hold is older than the delay.
   { before: ['enter'], first: ['unlock'], meanwhile: ['renew'] },
   { before: ['enter'], first: ['unlock'], meanwhile: ['enter', 'unlock'] },
   { before: ['enter'], first: ['renew'], second: ['unlock'] },
   // The thread repeats its unlock.
   { before: ['enter'], first: ['unlock'], meanwhile: ['unlock', 'enter'] },
+  { before: ['enter'], first: ['unlock'], second: ['unlock'], meanwhile: ['enter'] },
+  // The inner and the outer unlock both wait.
   { before: ['enter', 'enter'], first: ['unlock'], second: ['unlock'] },
+  { before: ['enter', 'enter'], first: ['unlock'], second: ['unlock'], meanwhile: ['enter'] },
+  // Readers come and go, and a watchdog renews their holds.
+  { before: [a('enter'), b('enter')], first: [b('renew'), a('unlock')], second: [b('unlock')] },
+  { before: [a('enter')], first: [a('unlock')], meanwhile: [b('enter'), a('renew')] },
+  { before: [a('enter'), a('enter')], first: [a('unlock')], meanwhile: [a('renew')] },
+  // A reader begins a new hold.
+  { before: [a('enter'), b('enter')], first: [a('unlock')], meanwhile: [a('unlock'), a('enter')] },
+  { before: [a('enter')], first: [a('unlock')], meanwhile: [a('enter')] },
   // The key is free.
   { first: ['setnx'], second: ['setnx'] },
   { first: ['klock'] },
@@ -174,5 +190,7 @@ export class LateLockClient {
 }
 
 function writesOf(races: readonly Race[], step: keyof Plot): readonly Write[] {
-  return races.flatMap((race) => (race[step] ?? []).map((kind) => ({ kind, place: race.place })));
+  return races.flatMap(({ place, [step]: steps = [] }) =>
+    steps.map((each) => (typeof each === 'string' ? { kind: each, place } : { ...each, place })),
+  );
 }

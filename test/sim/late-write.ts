@@ -12,7 +12,7 @@ const idPattern = /77\d{7}/g;
 
 type DataKind = 'set' | 'script' | 'exec' | 'del' | 'hset' | 'hdel' | 'zadd' | 'incr';
 
-/** One thread enters, renews and unlocks a reentrant lock. */
+/** A thread enters, renews and unlocks a reentrant lock. */
 type ReentrantKind = 'enter' | 'renew' | 'unlock';
 
 export type WriteKind = DataKind | ReentrantKind | 'setnx' | 'klock';
@@ -22,6 +22,8 @@ export interface LateWrite {
   readonly kind: WriteKind;
   /** Selects one of several strings or locks, or an element of the hash or the sorted set. */
   readonly place: number;
+  /** Makes a reentrant lock a read lock, which several threads share. */
+  readonly reader?: string;
 }
 
 /** The writes of one group compete for the same strings or elements. */
@@ -50,6 +52,24 @@ const reentrantLua: Readonly<Record<ReentrantKind, string>> = {
     ${renewAndMark}`,
 };
 
+/** Like Redisson's read lock, this one keeps the expiry of each hold in a string. */
+const timer = "KEYS[1] .. ':' .. ARGV[1] .. ':rwlock_timeout:' .. hold";
+const readLua: Readonly<Record<ReentrantKind, string>> = {
+  enter: `redis.call('HSETNX', KEYS[1], 'mode', 'read')
+    local hold = redis.call('HINCRBY', KEYS[1], ARGV[1], 1)
+    redis.call('SET', ${timer}, 1, 'PX', ${ttlMs}) ${renewAndMark}`,
+  renew: `${unlessHeld}
+    for hold = 1, tonumber(redis.call('HGET', KEYS[1], ARGV[1])) do
+      redis.call('PEXPIRE', ${timer}, ${ttlMs})
+    end ${renewAndMark}`,
+  unlock: `${unlessHeld}
+    local hold = redis.call('HINCRBY', KEYS[1], ARGV[1], -1) + 1
+    redis.call('DEL', ${timer})
+    if hold == 1 then redis.call('HDEL', KEYS[1], ARGV[1]) end
+    if redis.call('HLEN', KEYS[1]) == 1 then redis.call('DEL', KEYS[1]) end
+    ${renewAndMark}`,
+};
+
 /** The reply to the last request is nil if the write has changed nothing. */
 export function requestsOf(write: LateWrite): readonly (readonly string[])[] {
   const { id, kind } = write;
@@ -57,6 +77,7 @@ export function requestsOf(write: LateWrite): readonly (readonly string[])[] {
   // A number would make the key a counter.
   const set = ['SET', key, `value ${id}`];
   const remove = ['EVAL', removeLua, '2', key, `${markPrefix}${id}`];
+  const lockLua = write.reader === undefined ? reentrantLua : readLua;
   switch (kind) {
     case 'set':
       return [set];
@@ -81,18 +102,18 @@ export function requestsOf(write: LateWrite): readonly (readonly string[])[] {
     case 'enter':
     case 'renew':
     case 'unlock':
-      return [['EVAL', reentrantLua[kind], '2', key, `${markPrefix}${id}`, element]];
+      return [['EVAL', lockLua[kind], '2', key, `${markPrefix}${id}`, element]];
     default:
       return assertNever(kind);
   }
 }
 
 /** Returns the key that a write changes, and in a collection also the element. */
-export function targetOf({ kind, place }: LateWrite): readonly string[] {
+export function targetOf({ kind, place, reader }: LateWrite): readonly string[] {
   if (kind === 'incr') return [counterKey];
   if (kind === 'zadd') return [`${lateTag}zset`, `member:${place}`];
   if (kind === 'hset' || kind === 'hdel') return [`${lateTag}hash`, `field:${place}`];
-  if (kind in reentrantLua) return [`${lateTag}reentrant:${place}`, 'thread'];
+  if (kind in reentrantLua) return [`${lateTag}reentrant:${place}`, reader ?? 'thread'];
   return [`${lateTag}string:${place}`];
 }
 

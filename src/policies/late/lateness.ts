@@ -74,7 +74,8 @@ export function applyLateRule(
   if (acquiresAfterHangUp(late, changes, keyspace)) return drop(ABANDONED);
   const meanwhile = writes.during(late, openIndexOf(context));
   if (flushesNewerWrite(flushesOf(keyspace, firstEffect), meanwhile)) return drop(OVERTAKEN);
-  if (changes.some((change) => isOvertaken(change, meanwhile))) return drop(OVERTAKEN);
+  const judged = withoutReadTimers(changes, meanwhile);
+  if (judged.some((change) => isOvertaken(change, meanwhile))) return drop(OVERTAKEN);
   if (changes.some((change) => followsDroppedCreation(change, meanwhile))) return drop(ORPHANED);
   for (const change of changes) keepNewerExpiry(keyspace, change, meanwhile);
   return undefined;
@@ -126,10 +127,23 @@ function followsDroppedCreation(change: KeyChange, meanwhile: Meanwhile): boolea
   return change.before === undefined && meanwhile.droppedCreation(change);
 }
 
+/**
+ * Redisson's read unlock also deletes the string with the expiry of the innermost hold, which its
+ * watchdog may have extended. The change of the hash decides, unless a new hold needs that string.
+ */
+function withoutReadTimers(
+  changes: readonly KeyChange[],
+  meanwhile: Meanwhile,
+): readonly KeyChange[] {
+  const unlocks = changes.flatMap((change) => meanwhile.findUnlock(change) ?? []);
+  const leavesNewHold = unlocks.some(({ movedHolds }) => movedHolds.length > 0);
+  if (unlocks.length === 0 || leavesNewHold) return changes;
+  return changes.filter(({ key, after }) => after !== undefined || !redisson.timesRead(key));
+}
+
 function isOvertaken(change: KeyChange, meanwhile: Meanwhile): boolean {
   if (changesCounter(change)) return false;
-  if (unlocksSameLease(change, meanwhile)) return false;
-  if (endsLastRead(change)) return false;
+  if (unlocksOldHold(change, meanwhile)) return false;
   return changesWrittenKey(change, meanwhile) || changesWrittenElement(change, meanwhile);
 }
 
@@ -144,21 +158,11 @@ function changesCounter(change: KeyChange): boolean {
 
 /**
  * Redisson's unlock times out, and the thread's next job enters the lock again. Without the late
- * unlock, the hold count would never return to 0. A new token means that the unlock belongs to an
- * earlier lease. A second late unlock may repeat the first, and one that follows a dropped entry
- * may be meant to undo that entry, so either could end a hold that is still in use.
+ * unlock, the hold count would never return to 0. But an unlock that finds no hold from before its
+ * delay repeats another one, or belongs to an earlier lease; see `holds.ts`.
  */
-function unlocksSameLease(change: KeyChange, meanwhile: Meanwhile): boolean {
-  if (change.intent !== 'unlock' || change.before?.type !== 'hash') return false;
-  return !meanwhile.grantedOrUnlockedLate(change);
-}
-
-/**
- * Redisson's read unlock also deletes a string that its watchdog may have extended. The change of
- * the hash decides. The string of an inner hold isn't exempt, because a newer entry may rely on it.
- */
-function endsLastRead({ key, after }: KeyChange): boolean {
-  return after === undefined && redisson.timesOutermostRead(key);
+function unlocksOldHold(change: KeyChange, meanwhile: Meanwhile): boolean {
+  return meanwhile.findUnlock(change)?.endsOldHold === true;
 }
 
 /** Worker A's old DEL or PEXPIRE would end the lease that has been acquired or extended since. */

@@ -11,6 +11,14 @@ import { hashKey } from '../../keyspace/key-index.ts';
 import type { Keyspace } from '../../keyspace/keyspace.ts';
 import type { Lease, Place } from '../../keyspace/lease.ts';
 import type { LateMark } from './delay.ts';
+import {
+  begunHolds,
+  enteredHolds,
+  findUnlock,
+  type HoldName,
+  replacesHash,
+  type Unlock,
+} from './holds.ts';
 
 /** A request that has just run on the leader. */
 interface Run {
@@ -34,22 +42,16 @@ export interface Meanwhile {
   wroteKey(change: KeyChange): boolean;
   /** Returns whether any of these elements was written. */
   wroteElement(change: KeyChange, names: readonly ByteString[]): boolean;
-  /** Returns whether a hash has got a new token or a late unlock, or has lost a late change. */
-  grantedOrUnlockedLate(change: KeyChange): boolean;
+  /** Compares the unlock of a reentrant lock with the holds that have begun. */
+  findUnlock(change: KeyChange): Unlock | undefined;
   /** Returns whether a dropped request of the same connection would have created the key. */
   droppedCreation(change: KeyChange): boolean;
 }
 
-/**
- * A part of a collection whose last write is dated: one element by its name, or one of these.
- *
- *   ALL     all elements at once, as with PEXPIRE
- *   HOLDS   the holds of a reentrant lock, once a late unlock may no longer belong to one of them
- */
-type Part = ByteString | typeof ALL | typeof HOLDS;
+/** One element of a collection by its name, or all elements at once, as with PEXPIRE. */
+type Part = ByteString | typeof ALL;
 
 const ALL = 0;
-const HOLDS = 1;
 
 /**
  * Knows the log index at which each key, and each element of a collection, was last written, so
@@ -112,7 +114,8 @@ export class RecentWrites {
         const parts: readonly Part[] = [ALL, ...names];
         return parts.some((name) => wrote(this.#elementStamp(change, name)));
       },
-      grantedOrUnlockedLate: (change) => isNewer(this.#parts.get(this.#hashOf(change, HOLDS))),
+      findUnlock: (change) =>
+        findUnlock(change, (hold) => isNewer(this.#parts.get(this.#hashOfHold(change, hold)))),
       droppedCreation: (change) => {
         const index = this.#droppedCreations?.get(this.#hashOf(change, late.connection)) ?? 0;
         // The delay may begin with an earlier request of the connection in the same entry.
@@ -133,17 +136,17 @@ export class RecentWrites {
     for (const db of flushesOf(keyspace, firstEffect)) this.#flushIndexes.set(db, index);
     for (const change of changesOf(keyspace, firstEffect)) {
       this.#noteParts(change, writtenElements(change, run), index);
-      const isLateUnlock = late !== undefined && change.intent === 'unlock';
-      if (isLateUnlock || grantsHash(change.before, change.after))
-        this.#noteParts(change, [HOLDS], index);
+      const unlock = late && this.during(late, index).findUnlock(change);
+      if (unlock !== undefined) this.#noteHolds(change, unlock.movedHolds, index);
+      this.#noteHolds(change, begunHolds(change), index);
     }
   }
 
   /** Records the changes of a late request that is rolled back. */
   noteDropped({ connection }: Late, changes: readonly KeyChange[], index: number): void {
     for (const change of changes) {
-      const changesFields = change.before?.type === 'hash' && change.elements !== undefined;
-      if (changesFields) this.#noteParts(change, [HOLDS], index);
+      // The next unlock may be meant to undo a dropped entry, and must not end an outer hold.
+      this.#noteHolds(change, enteredHolds(change), index);
       if (change.before !== undefined) continue;
       this.#droppedCreations ??= new IndexTable(this.#capacity);
       this.#droppedCreations.raise(this.#hashOf(change, connection), index);
@@ -161,16 +164,17 @@ export class RecentWrites {
     // The committed state records strings.
     if (collection === undefined || collection.type === 'string') return;
     const { db, key } = collection;
-    if (grantsHash(before, after)) this.#noteParts(collection, [HOLDS], index);
     const edited = this.#edited;
     const changed = findChangedElements(before, after);
+    const change = { before, after, elements: changed };
+    this.#noteHolds(collection, begunHolds(change), index);
     // A semaphore's script runs ZADD and then PEXPIRE. That doesn't concern the other members.
     const followsEdit = edited?.index === index && edited.key === key && edited.db === db;
     // A repeated KLOCK moves no expiry, and does concern its holder.
     const movesExpiry = effect.kind === 'set-expiry' && before?.expiresAtMs !== after?.expiresAtMs;
     if (changed === undefined && followsEdit && movesExpiry) return;
     const names: readonly Part[] =
-      changed === undefined ? [ALL] : [...changed.before, ...changed.after];
+      changed === undefined || replacesHash(change) ? [ALL] : [...changed.before, ...changed.after];
     this.#noteParts({ db, key }, names, index);
     if (changed !== undefined) this.#edited = { db, key, index };
   }
@@ -198,6 +202,10 @@ export class RecentWrites {
 
   #noteParts(place: Place, names: readonly Part[], index: number): void {
     for (const name of names) this.#parts.raise(this.#hashOf(place, name), index);
+  }
+
+  #noteHolds(place: Place, holds: readonly HoldName[], index: number): void {
+    for (const hold of holds) this.#parts.raise(this.#hashOfHold(place, hold), index);
   }
 
   #changesOnlyStrings(firstEffect: number): boolean {
@@ -234,8 +242,11 @@ export class RecentWrites {
 
   #hashOf({ db, key }: Place, name: Part): number {
     const hash = this.#keyspace.committed.hashOf(key) ^ db;
-    if (typeof name === 'string') return hashKey(name, hash);
-    return name === ALL ? hash : ~hash;
+    return name === ALL ? hash : hashKey(name, hash);
+  }
+
+  #hashOfHold(place: Place, hold: HoldName): number {
+    return hashKey(hold, ~this.#hashOf(place, ALL));
   }
 }
 
@@ -333,6 +344,7 @@ function overtakesNoOther(late: Late | undefined, changes: readonly KeyChange[])
 function writtenElements(change: KeyChange, { work }: Run): readonly Part[] {
   const { before, after, elements } = change;
   if (!hasElements(before) && !hasElements(after)) return [];
+  if (replacesHash(change)) return [ALL];
   if (elements !== undefined) return [...elements.before, ...elements.after];
   if (before === undefined || before.type !== after?.type) return [ALL];
   // A reader's script checks its own member, and then extends the whole set. That renews no other
@@ -341,10 +353,6 @@ function writtenElements(change: KeyChange, { work }: Run): readonly Part[] {
   const members = collectionOf(after);
   const named = commandsOf(work).flatMap(({ args }) => args.filter((arg) => members.find(arg)));
   return named.length > 0 ? named : [ALL];
-}
-
-function grantsHash(before: Lease | undefined, after: Lease | undefined): boolean {
-  return after?.type === 'hash' && after.token !== before?.token;
 }
 
 function hasElements(lease: Lease | undefined): boolean {

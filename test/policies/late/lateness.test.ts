@@ -38,6 +38,16 @@ const endRead = script(`
   if count == 0 then redis.call('hdel', 'k', 'a') end
   return count`);
 
+const endOtherRead = script(`
+  if redis.call('hincrby', 'k', 'b', -1) == 0 then redis.call('hdel', 'k', 'b') end
+  return 0`);
+
+const renewRead = script(`
+  for hold = 1, redis.call('hget', 'k', 'a') + 0 do
+    redis.call('pexpire', '{k}:a:rwlock_timeout:' .. hold, 90000)
+  end
+  return redis.call('pexpire', 'k', 90000)`);
+
 interface Story extends Delay {
   readonly replies: readonly unknown[];
   /** A read after the delay, and its reply. */
@@ -195,7 +205,72 @@ const rows: Record<string, Record<string, Story>> = {
       leaves: free,
     },
   },
-  unlocksSameLease: {
+  unlocksOldHold: {
+    'the inner and the outer unlock both count': {
+      ...waits,
+      before: [lock(), lock()],
+      delayed: [unlock('inner')],
+      delayedToo: [unlock('outer')],
+      meanwhile: ['PEXPIRE k 60000'],
+      replies: [1, 0],
+      leaves: free,
+    },
+    'as many unlocks count as there are old holds': {
+      ...waits,
+      before: Array.from({ length: 30 }, () => lock()),
+      delayed: Array.from({ length: 31 }, (_, at) => unlock(`late:${at}`)),
+      meanwhile: [lock(), lock()],
+      replies: [...Array.from({ length: 30 }, (_, at) => 31 - at), OVERTAKEN],
+      leaves: holds(2),
+    },
+    'an unlock does not delete the hash with a newer hold of another owner': {
+      before: [lock()],
+      delayed: [unlock('late')],
+      meanwhile: [otherRead],
+      replies: [OVERTAKEN],
+      leaves: ['HGET k b', '1'],
+    },
+    'an unlock of all holds leaves a newer one': {
+      before: [lock()],
+      delayed: ['HINCRBY k a -2'],
+      meanwhile: [lock()],
+      replies: [OVERTAKEN],
+      leaves: holds(2),
+    },
+    'an unlock leaves a hash that one script has deleted and created': {
+      before: [lock(), otherRead],
+      delayed: [unlock('late')],
+      meanwhile: [
+        script(
+          "redis.call('del', 'k') redis.call('hset', 'k', 'a', 1) redis.call('expire', 'k', 60)",
+        ),
+      ],
+      replies: [OVERTAKEN],
+      leaves: holds(1),
+    },
+    'an unlock leaves a lease whose owner was overwritten': {
+      before: [lock(), 'HSET k owner first'],
+      delayed: [unlock('late')],
+      meanwhile: ['HSET k owner second'],
+      replies: [OVERTAKEN],
+      leaves: holds(1),
+    },
+    'an unlock counts after a deadline in the hash was extended': {
+      before: [lock(), 'HSET k deadline 1800000000'],
+      delayed: [unlock('late')],
+      meanwhile: ['HSET k deadline 1800000060'],
+      replies: [0],
+      leaves: free,
+    },
+    'an unlock counts after its thread has left the write lock': {
+      before: [lock(), 'HSET k mode write a:write 1'],
+      delayed: [unlock('late')],
+      meanwhile: [
+        script("redis.call('hdel', 'k', 'a:write') redis.call('hset', 'k', 'mode', 'read')"),
+      ],
+      replies: [0],
+      leaves: free,
+    },
     'an unlock counts after the thread has entered again': {
       before: [lock()],
       delayed: [unlock('late')],
@@ -274,7 +349,7 @@ const rows: Record<string, Record<string, Story>> = {
       leaves: free,
     },
   },
-  endsLastRead: {
+  withoutReadTimers: {
     'a read unlock counts after a renewal': {
       ...waits,
       before: [read],
@@ -291,12 +366,35 @@ const rows: Record<string, Record<string, Story>> = {
       replies: [0],
       leaves: ['HKEYS k', ['b']],
     },
-    // Redis would run it: docs/reference/rare-cases.md#a-reentrant-lock-loses-a-late-unlock.
-    'a read unlock is refused after both another reader and a renewal': {
+    'a read unlock counts after both another reader and a renewal': {
       ...waits,
       before: [read],
       delayed: [endRead],
-      meanwhile: [otherRead, 'PEXPIRE k 90000', 'PEXPIRE {k}:a:rwlock_timeout:1 90000'],
+      meanwhile: [otherRead, renewRead],
+      replies: [0],
+      leaves: ['HKEYS k', ['b']],
+    },
+    'the unlocks of two readers count after a renewal': {
+      ...waits,
+      before: [read, otherRead],
+      delayed: [endOtherRead],
+      delayedToo: [endRead],
+      meanwhile: [renewRead],
+      replies: [0, 0],
+      leaves: free,
+    },
+    'an inner read unlock counts after a renewal': {
+      ...waits,
+      before: [read, read],
+      delayed: [endRead],
+      meanwhile: [renewRead],
+      replies: [1],
+      leaves: holds(1),
+    },
+    'a read unlock leaves a new hold in a hash that another reader has kept': {
+      before: [read, otherRead],
+      delayed: [endRead],
+      meanwhile: [endRead, read],
       replies: [OVERTAKEN],
       leaves: holds(1),
     },
@@ -307,6 +405,7 @@ const rows: Record<string, Record<string, Story>> = {
       replies: [OVERTAKEN],
       leaves: holds(1),
     },
+    // Redis would run it: docs/reference/rare-cases.md#a-reentrant-lock-loses-a-late-unlock.
     'a read unlock leaves the expiry of a newer entry': {
       before: [read],
       delayed: [endRead],
@@ -413,7 +512,9 @@ describe.each(Object.entries(rows))('%s', (_, stories) => {
 });
 
 test.each([
-  ['counts for the same token', [lock()], 1],
+  ['counts for an old hold', [lock()], 1],
+  ['counts after another reader has come and gone', [otherRead, endOtherRead, lock()], 1],
+  ['leaves a new hold in the same hash', [otherRead, endRead, read, endOtherRead], OVERTAKEN],
   ['leaves a lease with a new token', ['DEL k', lock()], OVERTAKEN],
 ])('under a new leader, a late unlock %s', (_, meanwhile, reply) => {
   const { cluster, ask } = start({ nodeCount: 5 });
