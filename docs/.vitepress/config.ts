@@ -46,7 +46,29 @@ export default defineConfig({
     nav: [{ text: 'All pages', link: '/docs/README' }],
     sidebar: sidebarOf(readFileSync(join(root, 'docs/README.md'), 'utf8')),
     outline: [2, 3],
-    search: { provider: 'local', options: { detailedView: true } },
+    search: {
+      provider: 'local',
+      options: {
+        detailedView: true,
+        // VitePress sends these functions to the browser as text, so they can't use outer names.
+        miniSearch: {
+          options: {
+            // Otherwise, the small words of a question would decide the order of the results.
+            processTerm: (term) =>
+              /^(a|an|are|can|do|does|how|i|in|is|it|my|of|the|to|what)$/i.test(term)
+                ? null
+                : term.toLowerCase(),
+          },
+          searchOptions: {
+            // Users' pages come before the history and the contributors' pages.
+            boostDocument: (id) =>
+              /\/(design\/|test\/|testing|old-upgrades|CHANGELOG|CONTRIBUTING|DESIGN)/.test(id)
+                ? 0.4
+                : 1,
+          },
+        },
+      },
+    },
   },
   buildEnd({ outDir, site }) {
     copyLinkedFiles({ root, outDir });
