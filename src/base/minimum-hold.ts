@@ -13,6 +13,11 @@ export function findMinimumHoldMs(owner: string | null | undefined): number | un
   return digits ? Number(digits) : undefined;
 }
 
+/** Returns whether a key is a hold's record (`cli/run/hold-record.ts`), which is no lock. */
+export function isHoldRecord(key: string): boolean {
+  return findMinimumHoldMs(key) !== undefined && key.includes(':job:');
+}
+
 /**
  * Returns whether a lease lasts no longer than the minimum hold of its owner. A longer lease is an
  * ordinary one, because `run` would have shortened or released it at the end of the job.

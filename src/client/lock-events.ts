@@ -1,3 +1,4 @@
+import { isHoldRecord } from '../base/minimum-hold.ts';
 import { decodeMap, type HolderInfo } from './lock-info.ts';
 
 /** An event in the history of a lock. */
@@ -73,6 +74,7 @@ export class EventReader {
 
   /** Returns the new events of a lock. */
   async read(name: string): Promise<readonly HistoryEvent[]> {
+    if (isHoldRecord(name)) return [];
     const events = await findEvents(this.#client, name);
     const known = this.#known.get(name);
     const added = events.filter((event) =>

@@ -159,12 +159,15 @@ export class Dispatcher {
       request = this.#router.execute(connection, command, args);
       reply = request.reply;
     }
-    if (request !== undefined) request.reportErrorTo(connection, args, queue);
-    else if (reply.kind === 'error') connection.reportError(reply, args);
     const hasFailed = reply.kind === 'error' && request?.isDone !== false;
     if (hasFailed && hangsUp(connection, command, reply)) connection.reply(NONE);
-    else if (request === undefined) connection.reply(reply);
-    else connection.replyLater(request);
+    else if (request !== undefined) {
+      request.reportErrorTo(connection, args, queue);
+      connection.replyLater(request);
+    } else {
+      if (reply.kind === 'error') connection.reportError(reply, args);
+      connection.reply(reply);
+    }
     if (session.tracking !== undefined) {
       connection.context.server.tracking.addReads(session, queue ?? [{ command, args }]);
       endCaching(session, command);

@@ -5,9 +5,10 @@ import { afterEach, describe, expect, test } from 'vitest';
 import { FencepostError } from '../../src/base/errors.ts';
 import { limits } from '../../src/base/limits.ts';
 import { ConnectionBudget } from '../../src/server/connection-budget.ts';
-import { Listener, type ListenerSettings } from '../../src/server/listener.ts';
+import type { Listener, ListenerSettings } from '../../src/server/listener.ts';
 import { pauseProcess } from '../harness/real-time.ts';
 import { findOutsideAddress, lacks } from '../harness/requirements.ts';
+import { openListener } from './open-listener.ts';
 import { TestServer } from './test-server.ts';
 
 const listeners: Listener[] = [];
@@ -21,7 +22,7 @@ async function listen(
   settings: Partial<ListenerSettings> = {},
   hosts: readonly string[] = ['127.0.0.1'],
 ): Promise<Listener> {
-  const listener = await Listener.open({
+  const listener = await openListener({
     hosts,
     port: 0,
     settings: {
@@ -276,7 +277,7 @@ function openAt(host: string, port: number): Promise<Listener> {
     heldBytesMax: 2 ** 30,
   };
   const budget = new ConnectionBudget(() => Infinity).addPort();
-  return Listener.open({
+  return openListener({
     hosts: [host],
     port,
     settings,

@@ -11,11 +11,12 @@ import { limits } from '../../src/base/limits.ts';
 import { parseAclFile } from '../../src/commands/users/users.ts';
 import { Config } from '../../src/config/config.ts';
 import { ConnectionBudget } from '../../src/server/connection-budget.ts';
-import { Listener, type ListenerSettings } from '../../src/server/listener.ts';
+import type { ListenerSettings } from '../../src/server/listener.ts';
 import { CertificateFiles, clientCertificatesOf, openCertificates } from '../../src/server/tls.ts';
 import { TestAuthority } from '../harness/certificates.ts';
 import { eventually } from '../harness/eventually.ts';
 import { sha256Hex } from '../harness/request.ts';
+import { openListener } from './open-listener.ts';
 import { TestServer } from './test-server.ts';
 
 const authority = new TestAuthority();
@@ -59,7 +60,7 @@ async function start(
   const certificates = openCertificates(config, log);
   if (certificates === undefined) throw new Error('the certificates are configured');
   closers.push(() => certificates.stop());
-  const listener = await Listener.open({
+  const listener = await openListener({
     hosts: ['127.0.0.1'],
     port: 0,
     tls: { port: 0, certificates, clientCertificates: clientCertificatesOf(config) },

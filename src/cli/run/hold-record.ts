@@ -44,7 +44,7 @@ export async function findRecord(
   return { leftMs: Number(reply[0]), hasJobEnded: reply[1] === 'ended' };
 }
 
-export function ignoreServerFailure(failure: unknown): undefined {
+function ignoreServerFailure(failure: unknown): undefined {
   if (failure instanceof ReplyError || failure instanceof FencepostError) return undefined;
   throw failure;
 }

@@ -1,10 +1,13 @@
 import { setTimeout as sleep } from 'node:timers/promises';
+import { messageOf } from '../../base/errors.ts';
+import { findMinimumHoldMs } from '../../base/minimum-hold.ts';
 import type { FencepostClient } from '../../client/client.ts';
 import { quoted } from '../../client/errors.ts';
+import { isTemporary } from '../../client/failures.ts';
 import type { HolderFacts, LockFacts } from '../../client/lock-details.ts';
 import { type HolderInfo, type LockInfo, lockInfoOf } from '../../client/lock-info.ts';
 import { formatDuration } from '../duration.ts';
-import { findRecord, ignoreServerFailure } from './hold-record.ts';
+import { findRecord } from './hold-record.ts';
 
 /**
  * Releases the holds that are over by the clock, if their jobs have ended. Owners are unique, so
@@ -49,7 +52,16 @@ export async function findOutageNotice(
   client: FencepostClient,
   name: string,
 ): Promise<string | undefined> {
-  const reply = await client.call('KGET', name, 'DETAILS').catch(ignoreServerFailure);
+  let reply: unknown;
+  try {
+    reply = await client.call('KGET', name, 'DETAILS');
+  } catch (failure) {
+    if (!isTemporary(failure)) return undefined;
+    return (
+      `skipping the command: lock ${quoted(name)} is held, ` +
+      `and the server can't say why: ${messageOf(failure)}`
+    );
+  }
   const lock: DetailedLock | null = lockInfoOf(reply, name);
   if (lock === null) return undefined;
   const notices = await Promise.all(lock.holders.map((each) => findNotice(client, lock, each)));
@@ -80,10 +92,12 @@ async function findNotice(
     record === undefined
       ? 'the lease is from before a restart or failover of the server, which may have prolonged it'
       : `its hold ended ${formatDuration(-record.leftMs)} ago by the server's clock`;
+  const holdMs = record === undefined ? findMinimumHoldMs(owner) : undefined;
+  const age = holdMs === undefined ? '' : ` and started more than ${formatDuration(holdMs)} ago`;
   return (
     `skipping the command: ${quoted(owner ?? 'unknown')} holds lock ${quoted(name)} for another ` +
     `${formatDuration(ttlMs)}, and its job isn't known to have ended; ${reason}. ` +
-    'If that job has ended, "fencepost force" releases the lock'
+    `If that job has ended${age}, "fencepost force" releases the lock`
   );
 }
 

@@ -227,6 +227,7 @@ test('watch prints each event once, and only for matching locks', async () => {
       return watch.output !== '' || undefined;
     });
     await print(['lock', name, '--owner', 'me']);
+    await print(['call', 'RPUSH', `${name}:a:job:me:hold-at-least-5000ms`, 'started']);
     await print(['lock', `${name}:a`, '--owner', 'me']);
     await print(['extend', `${name}:a`, 'me', '--ttl', '1m']);
     await print(['unlock', `${name}:a`, 'me']);
