@@ -8,6 +8,8 @@ import { leftOutFiles } from '../test/release/left-out-files.ts';
 
 /** These exceed their library's timeouts if another test uses the cores. */
 const alone = ['compat/java/fair-lock.foreign.test.ts'];
+/** These run so many processes that other tests would exceed their timeouts. */
+const outages = ['compat/outages/outages.foreign.test.ts'];
 
 function project(name: string, include: string[], exclude: string[], groupOrder: number) {
   return {
@@ -29,8 +31,9 @@ export default defineConfig({
   test: {
     globalSetup: ['test/harness/fresh-build.ts'],
     projects: [
-      project('clients', ['compat/**/*.test.ts'], alone, 0),
+      project('clients', ['compat/**/*.test.ts'], [...alone, ...outages], 0),
       project('alone', alone, [], 1),
+      project('outages', outages, [], 2),
     ].map((test) => ({ test })),
   },
 });
