@@ -40,6 +40,10 @@ export const timing = {
   controlRetryMs: 250,
   /** A node that has sent nothing for this long may be down. */
   silentMs: 1_000,
+  /** A node of a replaced cluster that calls again after this time has ignored its successor. */
+  oldNodeStopMs: 1_000,
+  /** Such a node counts as running for this long after a call, because it may be restarting. */
+  oldNodeSilentMs: 30_000,
   /** After a start, a node usually accepts clients within this time. */
   acceptMs: 1_000,
   /** A node must be reachable for this long before leadership returns to it. */

@@ -18,6 +18,10 @@ export interface ClusterStatus {
   readonly usersWarning?: string | undefined;
   /** Names the nodes in `preferred-leaders` that aren't voters. */
   readonly leadersWarning?: string;
+  /** The clusters that this one has replaced, as `CLUSTER@HOST:PORT` for each of their members. */
+  readonly predecessors?: readonly string[];
+  /** The peer addresses at which nodes of those clusters are still running. */
+  readonly oldNodes?: readonly string[];
 }
 
 /** The fields of a node or partition by name, including its `id`. */
@@ -25,6 +29,7 @@ type StatusFields = Readonly<Record<string, string | undefined>>;
 
 export function clusterStatusOf(reply: unknown): ClusterStatus {
   const status = new Map(readPairs(reply));
+  const listOf = (name: string): readonly string[] => String(status.get(name)).split(',');
   return {
     cluster: String(status.get('cluster')),
     node: String(status.get('node')),
@@ -39,6 +44,8 @@ export function clusterStatusOf(reply: unknown): ClusterStatus {
     ...(status.has('clock-warning') && { clockWarning: String(status.get('clock-warning')) }),
     ...(status.has('users-warning') && { usersWarning: String(status.get('users-warning')) }),
     ...(status.has('leaders-warning') && { leadersWarning: String(status.get('leaders-warning')) }),
+    ...(status.has('predecessors') && { predecessors: listOf('predecessors') }),
+    ...(status.has('old-nodes') && { oldNodes: listOf('old-nodes') }),
   };
 }
 

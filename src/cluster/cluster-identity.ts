@@ -152,8 +152,8 @@ export function storedSecret(folder: string, disk: Disk = nodeDisk): Buffer | un
   throw new FencepostError('DATA_FOLDER_UNUSABLE', what);
 }
 
-/** See `raft/rollback.ts` for the first mark, and `StateComparison` for the others. */
-export type IncarnationMark = 'rolled-back' | 'diverged' | 'replaced';
+/** See `raft/rollback.ts`, `predecessors.ts`, and `StateComparison` for the last two marks. */
+export type IncarnationMark = 'rolled-back' | 'superseded' | 'diverged' | 'replaced';
 
 /** The facts about this incarnation's data that outlast a restart. */
 export interface IncarnationMarks {

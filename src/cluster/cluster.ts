@@ -48,6 +48,7 @@ import {
 } from './membership.ts';
 import { PeerClocks, type PeerClocksOptions } from './peer-clocks.ts';
 import { PeerQuestions, type PeerQuestionsOptions } from './peer-questions.ts';
+import { OldNodes, predecessorsOf } from './predecessors.ts';
 import { Probation } from './probation.ts';
 import { SettingChanges } from './setting-changes.ts';
 import { type ComparisonOptions, StateComparison } from './state-comparison.ts';
@@ -67,6 +68,7 @@ export class Cluster {
   readonly settingChanges: SettingChanges | undefined;
   readonly questions: PeerQuestions;
   readonly leftOut: LeftOutNodes;
+  readonly oldNodes: OldNodes;
   readonly #options: ClusterDependencies;
   readonly #addresses: AddressBook;
   readonly #acceptance: Acceptance;
@@ -84,7 +86,8 @@ export class Cluster {
 
   constructor(options: ClusterDependencies) {
     this.#options = options;
-    this.health = new Health(options);
+    this.oldNodes = new OldNodes({ ...options, predecessors: () => this.predecessors });
+    this.health = new Health({ ...options, oldNodes: () => this.oldNodes.running });
     this.comparison = new StateComparison(options, this.health);
     this.clocks = new PeerClocks(options, this);
     this.settings = new MemberSettings(options, this);
@@ -108,6 +111,10 @@ export class Cluster {
 
   get nodeId(): number {
     return this.#options.nodeId;
+  }
+
+  get predecessors(): readonly string[] {
+    return predecessorsOf(this.#options.partitions[0]?.keyspace.committed);
   }
 
   get members(): readonly Member[] {

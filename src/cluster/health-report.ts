@@ -48,6 +48,8 @@ export interface HealthReport {
   readonly hasDiverged?: boolean;
   /** By partition. Undefined if the node's fingerprints can't be compared with this build's. */
   readonly samples?: Samples | undefined;
+  /** See `OldNodes.running`. Releases up to 0.7.0 neither send nor read this field. */
+  readonly oldNodes?: readonly string[] | undefined;
 }
 
 export function isStalled({ waitedMs }: DiskTimes): boolean {
@@ -70,7 +72,11 @@ export function writeHealthReport(writer: ByteWriter, report: HealthReport): voi
   writer.u8(report.tls === undefined ? 0 : 1);
   if (report.tls !== undefined) writeTlsReport(writer, report.tls);
   writer.u8(report.hasDiverged ? 1 : 0);
-  if (report.samples !== undefined) writeSamples(writer, report.samples);
+  const { samples, oldNodes = [] } = report;
+  if (samples === undefined) return;
+  writeSamples(writer, samples);
+  if (oldNodes.length > 0) writer.varint(oldNodes.length);
+  for (const address of oldNodes) writer.string(address);
 }
 
 /** @throws FencepostError `DATA_DAMAGED` or `DATA_FORMAT` */
@@ -91,6 +97,7 @@ export function readHealthReport(reader: ByteReader): HealthReport {
   const tls = !reader.done && reader.u8() > 0 ? readTlsReport(reader) : undefined;
   const hasDiverged = !reader.done && reader.u8() > 0;
   const hasSamples = !reader.done && reader.u8() === fingerprintVersion;
+  const readAddress = (): string => printableError(reader.string());
   return {
     disk,
     diskPeakMs,
@@ -104,6 +111,7 @@ export function readHealthReport(reader: ByteReader): HealthReport {
     ...(tls !== undefined && { tls }),
     ...(hasDiverged && { hasDiverged }),
     ...(hasSamples && { samples: readSamples(reader) }),
+    ...(hasSamples && !reader.done && { oldNodes: readList(reader, readAddress) }),
   };
 }
 

@@ -24,6 +24,7 @@ export interface HealthOptions {
   /** The release of Fencepost that this node runs. */
   readonly version?: string | undefined;
   readonly usersFileState?: (() => UsersFileState | undefined) | undefined;
+  readonly oldNodes?: () => readonly string[];
   readonly tlsReport?: () => TlsReport | undefined;
   /** Called when a peer reports that it has loaded other certificates. */
   readonly onPeerReload?: (nodeId: number) => void;
@@ -107,6 +108,10 @@ export class Health {
 
   findUsersFileState(nodeId: number): UsersFileState | undefined {
     return this.#findReport(nodeId)?.usersFile;
+  }
+
+  findOldNodes(nodeId: number): HealthReport['oldNodes'] {
+    return this.#findReport(nodeId)?.oldNodes;
   }
 
   findTlsFailures(nodeId: number): TlsReport['failures'] | undefined {
@@ -217,6 +222,7 @@ export class Health {
       tls: this.#options.tlsReport?.(),
       hasDiverged: this.#options.partitions.some(({ hasDiverged }) => hasDiverged),
       samples: this.#options.partitions.map(({ samples }) => samples.finished),
+      oldNodes: this.#options.oldNodes?.(),
       ...(this.#options.tokenWarning?.() !== undefined && { hasTokenWarning: true }),
       ...(this.#options.version !== undefined && { version: this.#options.version }),
     };

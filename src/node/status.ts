@@ -183,6 +183,7 @@ export function clusterView(options: {
     get voterCount() {
       return Math.min(...partitions.map(({ raft }) => raft.configuration.voters.length));
     },
+    predecessors: () => cluster.predecessors,
     nodes: () => nodesOf(cluster, partitions, nodeId),
     groups: () => partitions.map((partition) => groupOf(partition, cluster, partitions.length - 1)),
     blockingReasons: (id) => {
@@ -223,6 +224,7 @@ function nodesOf(
         unreached: cluster.health.unreachedBy(nodeId),
         lastError: cluster.findLastError(nodeId),
         tlsFailures: cluster.health.findTlsFailures(nodeId),
+        oldNodes: cluster.health.findOldNodes(nodeId),
         usersFile: cluster.health.findUsersFileState(nodeId),
         settings: cluster.settings.of(nodeId),
         clockOffsetMs: cluster.clocks.findOffsetMs(nodeId),

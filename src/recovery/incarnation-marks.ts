@@ -1,6 +1,7 @@
 import path from 'node:path';
 import { FencepostError, messageOf, restartAdvice } from '../base/errors.ts';
 import type { IncarnationMark, IncarnationMarks } from '../cluster/cluster-identity.ts';
+import { supersededError } from '../cluster/predecessors.ts';
 import { syncFolder, writeFileSync } from '../store/platform.ts';
 import type { DataFolder } from '../store/recover.ts';
 
@@ -28,10 +29,12 @@ export function marksOf({ disk, folder }: DataFolder, incarnation: number): Inca
   };
 }
 
-/** @throws FencepostError `DATA_DAMAGED` if the incarnation must not start again */
+/** @throws FencepostError `DATA_DAMAGED` or `NOT_ACCEPTED` if the incarnation must not start */
 export function checkMarks(data: DataFolder, incarnation: number): void {
+  const marks = marksOf(data, incarnation);
+  if (marks.has('superseded')) throw supersededError(incarnation);
   for (const [mark, what] of finalMarks) {
-    if (!marksOf(data, incarnation).has(mark)) continue;
+    if (!marks.has(mark)) continue;
     const cause = `the data folder ${data.folder} ${what}`;
     throw new FencepostError(
       'DATA_DAMAGED',

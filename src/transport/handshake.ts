@@ -92,6 +92,10 @@ export interface HandshakeOptions {
 export interface AcceptorOptions extends HandshakeOptions {
   /** Further secrets that peers may use, while the secret is being replaced. */
   readonly otherSecrets?: readonly Buffer[];
+  /** Refuses a peer of a replaced cluster, whatever the node ids are. It precedes `check`. */
+  readonly checkCluster?:
+    | ((hello: PeerHello, dialledId: number) => Refusal | undefined)
+    | undefined;
   /** Decides whether a peer that knows the secret may establish a link. */
   check(peer: Peer): Refusal | undefined;
 }
@@ -225,7 +229,10 @@ export class AcceptorHandshake {
       return refuse(secretRefusal, encodeRefusalFrame(encodeRefusal(secretRefusal), nothing));
     }
     const peer = { hello: frame.hello, instance: frame.instance };
-    const refusal = this.#findMismatch(frame) ?? this.#options.check(peer);
+    const refusal =
+      this.#options.checkCluster?.(frame.hello, frame.to) ??
+      this.#findMismatch(frame) ??
+      this.#options.check(peer);
     if (refusal !== undefined) {
       const answer = encodeRefusal(refusal);
       const proof = proofOf(secret, { purpose: 'refusal', ...known, answer });
@@ -427,13 +434,18 @@ export function encodeRefusal(refusal: Refusal): Buffer {
   const writer = new ByteWriter(512);
   writeText(writer, refusal.code);
   writeText(writer, refusal.text);
-  if (refusal.usedIncarnation !== undefined) writer.varint(refusal.usedIncarnation);
+  const { usedIncarnation, isFromSuccessor } = refusal;
+  if (usedIncarnation !== undefined || isFromSuccessor) writer.varint(usedIncarnation ?? 0);
+  if (isFromSuccessor) writer.u8(1);
   return writer.take();
 }
 
 function readRefusal(reader: ByteReader): Refusal {
   const refusal = { code: readText(reader), text: readText(reader) };
-  return reader.done ? refusal : { ...refusal, usedIncarnation: reader.varint() };
+  if (reader.done) return refusal;
+  const usedIncarnation = reader.varint();
+  const isFromSuccessor = !reader.done && reader.u8() === 1;
+  return isFromSuccessor ? { ...refusal, isFromSuccessor } : { ...refusal, usedIncarnation };
 }
 
 function encodeHello(options: HandshakeOptions): Buffer {
@@ -547,6 +559,8 @@ export interface Refusal {
   readonly text: string;
   /** Set if the peer's incarnation was already used: the highest incarnation used so far. */
   readonly usedIncarnation?: number;
+  /** Set if the refusing node's cluster has replaced the peer's. */
+  readonly isFromSuccessor?: true;
   /** Whether the peer's next attempts are expected to succeed. Not sent to the peer. */
   readonly isTemporary?: boolean;
 }

@@ -13,7 +13,6 @@ import { GrowingDeadline } from './growing-deadline.ts';
 import {
   AcceptorHandshake,
   type AcceptorOptions,
-  type HandshakeOptions,
   type HandshakeStep,
   nonceBytes,
   type Peer,
@@ -215,13 +214,14 @@ export class LinkContext {
    *
    * @param attempt selects the secret for dialling; an acceptor accepts all of them
    */
-  newHandshake(attempt = 0): HandshakeOptions & Pick<AcceptorOptions, 'otherSecrets'> {
+  newHandshake(attempt = 0): Omit<AcceptorOptions, 'check'> {
     const at = attempt % this.#secrets.length;
     const rotated = [...this.#secrets.slice(at), ...this.#secrets.slice(0, at)];
     const [secret = Buffer.alloc(0), ...otherSecrets] = rotated;
     return {
       secret,
       otherSecrets,
+      checkCluster: this.#options.checkCluster,
       hello: () => this.#options.hello(),
       instance: this.#instance,
       nonce: randomBytes(nonceBytes),

@@ -1,6 +1,6 @@
 import type { Log } from '../base/log.ts';
 import type { HostNames } from '../dial/host-name.ts';
-import type { PeerHello, ReceivedRefusal, Refusal } from './handshake.ts';
+import type { AcceptorOptions, PeerHello, ReceivedRefusal, Refusal } from './handshake.ts';
 import type { OpenPort } from './open-port.ts';
 import type { Packet } from './packet.ts';
 import type { Certificates } from './tls-acceptor.ts';
@@ -67,6 +67,7 @@ export interface TransportOptions extends TransportEvents {
    * transport logs a refusal, and sends it to the peer if the peer dialled.
    */
   accept(hello: PeerHello, direction: LinkDirection): Refusal | undefined;
+  readonly checkCluster?: AcceptorOptions['checkCluster'];
   readonly log: Log;
   /** Logs slow connections, failed TLS handshakes and DNS problems. The default is `log`. */
   readonly logDelay?: Log;

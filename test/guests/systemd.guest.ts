@@ -163,6 +163,34 @@ test('eight commands replace two lost machines, and grant no held lock early', a
   console.log({ commandCount, marginMs, jobCount: workers.jobCount });
 });
 
+test('two machines that return after a recovery never grant a held lock', async () => {
+  const lost = [second, third];
+  const expectDead = async () => {
+    const show = 'systemctl show -p ActiveState -p ExecMainStatus fencepost | sort | xargs';
+    const dead = lost.map(() => 'ActiveState=failed ExecMainStatus=64\n');
+    await expect.poll(() => on(lost, show)).toEqual(dead);
+  };
+  await on(lost, 'sync');
+  await Promise.all(lost.map((machine) => machine.cutPower()));
+  await install(`fencepost backup returning.backup --from-survivors &&
+    fencepost cluster setup --restore returning.backup --wait 0 ${first.address}`);
+  const token = await acquire('payout');
+  await Promise.all(lost.map((machine) => machine.boot()));
+  await expectDead();
+
+  await first.run('systemctl stop fencepost');
+  await Promise.all(lost.map((machine) => machine.cutPower()));
+  await Promise.all(lost.map((machine) => machine.boot()));
+  await expectDead();
+  for (const machine of lost) {
+    expect(await machine.run('journalctl -b -u fencepost')).toContain('#old-machines-return');
+    const rival = `fencepost call --node ${machine.address}:7379 KLOCK payout b 1000 || echo $?`;
+    expect(await onWorkstation(rival)).toMatch(/^69$/m);
+  }
+  await first.run('systemctl start fencepost');
+  await expect.poll(() => onWorkstation('fencepost call KGET payout')).toContain(String(token));
+});
+
 test('a cluster of the last release moves to the Linux archive, under load', async () => {
   await startLastRelease();
   const before = await runtimes();

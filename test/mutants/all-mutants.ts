@@ -14,6 +14,7 @@ import { membershipMutants } from './membership-mutants.ts';
 import type { Mutant } from './mutant.ts';
 import { nodeMutants } from './node-mutants.ts';
 import { rollbackMutants } from './rollback-mutants.ts';
+import { successionMutants } from './succession-mutants.ts';
 import { tokenMutants } from './token-mutants.ts';
 import { voteMutants } from './vote-mutants.ts';
 
@@ -32,6 +33,7 @@ export const mutants: readonly Mutant[] = [
   ...rollbackMutants,
   ...healthMutants,
   ...divergenceMutants,
+  ...successionMutants,
   ...doctorMutants,
   ...containmentMutants,
 ];

@@ -12,6 +12,7 @@ export function openCatcher(options: CatcherOptions): Promise<RunSeed> {
   if (options.catcher === 'routing') return openRouting();
   if (options.catcher === 'failing-writes') return openFailingWrites();
   if (options.catcher === 'divergence') return openDivergence();
+  if (options.catcher === 'succession') return openSuccession();
   if (options.catcher === 'comparison') return openComparison(options);
   return options.catcher === 'core' ? openCore() : openSimulator(options);
 }
@@ -71,8 +72,17 @@ async function openRouting(): Promise<RunSeed> {
 
 async function openDivergence(): Promise<RunSeed> {
   const { runDivergence } = await import('../sim/divergence.ts');
+  return catcherOf(runDivergence);
+}
+
+async function openSuccession(): Promise<RunSeed> {
+  const { runSuccession } = await import('../sim/succession.ts');
+  return catcherOf(runSuccession);
+}
+
+function catcherOf(runScenario: (seed: number) => Promise<void>): RunSeed {
   return async (seed) => {
-    const message = await runDivergence(seed).then(() => undefined, messageOf);
+    const message = await runScenario(seed).then(() => undefined, messageOf);
     return { invariant: message?.split(':')[0], message: message ?? '', simulatedMs: 0 };
   };
 }

@@ -14,7 +14,7 @@ export interface Edit {
  * careless clients, one sick part at a time, `--tokens-above now` or delayed lock clients, or
  * random tests of the Raft core alone, or of routing on nodes whose disks never fail, or the
  * comparison with separate Redis servers, or commands that throw at each of their writes, or a
- * simulated cluster with a wrong replica.
+ * simulated cluster with a wrong replica, or with a successor.
  */
 export const catchers = [
   'simulator',
@@ -28,6 +28,7 @@ export const catchers = [
   'comparison',
   'failing-writes',
   'divergence',
+  'succession',
 ] as const;
 
 export type Catcher = (typeof catchers)[number];

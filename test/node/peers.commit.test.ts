@@ -49,6 +49,7 @@ async function linked() {
     log: () => undefined,
     onExpelled: () => undefined,
     onRolledBack: () => undefined,
+    onSuperseded: () => undefined,
   });
   closing.push(() => peers.close());
   // Group messages use only these properties of a node.

@@ -25,6 +25,16 @@ test('if no majority agrees, the cluster reports that and keeps running', async 
   }
 });
 
+test('in a tie of two against two, no node is outvoted', async () => {
+  const cluster = await startHolding({ ...three, nodeCount: 4 });
+  for (const id of [2, 4]) plant(cluster, cluster.node(id), 'key');
+  await cluster.wait(reportMs);
+  for (const node of cluster.nodes) {
+    expect(stateAt(node)).toMatch(/^degraded: nodes 1 and 2 and 3 and 4 disagree about the data/);
+    expect(node.process?.partitions?.[1]?.hasDiverged).toBe(false);
+  }
+});
+
 test('a node that returns decides between two that disagree', async () => {
   const cluster = await startHolding(three);
   cluster.crash(cluster.node(3));

@@ -55,6 +55,8 @@ interface Rollback {
  * nothing else, serves no clients, and counts as having lost its disk for the other checkers.
  */
 export class RollbackChecker {
+  /** Set if a restored cluster has replaced the node's, and must refuse it. */
+  hasSuccessor = false;
   readonly #node: SimNode;
   #rollback: Rollback | undefined;
 
@@ -88,6 +90,7 @@ export class RollbackChecker {
 
   /** Called when a process has ended on its own. */
   ended(reason: string): void {
+    if (this.hasSuccessor) return;
     check(!reason.startsWith('NOT_ACCEPTED'), 'no node is refused', () => reason);
     const isReported = reason.includes('was rolled back');
     check(!isReported || this.isActive, 'only a node that was rolled back says so', () => reason);

@@ -1,9 +1,11 @@
 import { limits } from '../../src/base/limits.ts';
+import { refusalCode } from '../../src/cluster/admission.ts';
 import { firstIncarnation } from '../../src/cluster/member-record.ts';
 import type { AppliedEffect } from '../../src/keyspace/effect.ts';
 import { partitionOfSlot, slotOf } from '../../src/keyspace/slot.ts';
 import { OTHER_PORT, OWNER_NOT_NAMED } from '../../src/policies/redlock/port-refusals.ts';
 import { type Entry, replicaOf } from '../../src/raft/types.ts';
+import type { PeerHello, Refusal } from '../../src/transport/handshake.ts';
 import type { RaftPacket } from '../../src/transport/packet.ts';
 import { Prng } from '../harness/prng.ts';
 import { sha1Hex } from '../harness/request.ts';
@@ -120,6 +122,8 @@ export class World {
   drainDue = false;
   /** The nodes whose state a scenario has changed; see `divergence.ts`. */
   readonly corruptedIds = new Set<number>();
+  /** The machines on which a node of another cluster answers; see `succession.ts`. */
+  readonly strangers = new Map<number, (hello: PeerHello, to: number) => Refusal | undefined>();
   restartCount = 0;
   installCount = 0;
   handoverCount = 0;
@@ -513,23 +517,7 @@ export class World {
           transport?.receiveStream(from, packet);
         });
       },
-      shakeHands: (from, to) => {
-        const dialler = up(from).transport;
-        const listener = up(to).transport;
-        if (dialler === undefined || listener === undefined) return false;
-        const refusal = listener.refusalOf(dialler, 'incoming');
-        if (refusal !== undefined) {
-          deliver(from, () => dialler.refused(to, refusal));
-          return false;
-        }
-        if (dialler.refusalOf(listener, 'dialled') === undefined) return true;
-        // The listener has already accepted the connection when the dialler closes it.
-        deliver(to, () => {
-          listener.linkUp(dialler, 'incoming');
-          listener.linkDown(from, 'incoming');
-        });
-        return false;
-      },
+      shakeHands: (from, to) => this.#shakeHands(from, to),
       linkChanged: (from, to, isUp) => {
         this.#linkChangedAtMicros = this.scheduler.nowMicros;
         const dialler = up(from).transport;
@@ -560,9 +548,33 @@ export class World {
       isUp: (nodeId) => up(nodeId).transport !== undefined,
       isActive: (nodeId) => {
         const { process, transport } = up(nodeId);
-        return transport !== undefined && process?.paused === false;
+        return this.strangers.has(nodeId) || (transport !== undefined && process?.paused === false);
       },
     };
+  }
+
+  #shakeHands(from: number, to: number): boolean {
+    const dialler = this.#node(from).transport;
+    const listener = this.#node(to).transport;
+    const stranger = this.strangers.get(to);
+    if (dialler !== undefined && stranger !== undefined) {
+      const other = { code: refusalCode.otherCluster, text: 'the cluster ids differ' };
+      const answer = stranger(dialler.events.hello(), to) ?? other;
+      this.#node(from).process?.deliver(() => dialler.refused(to, answer));
+    }
+    if (dialler === undefined || listener === undefined) return false;
+    const refusal = listener.refusalOf(dialler, 'incoming');
+    if (refusal !== undefined) {
+      this.#node(from).process?.deliver(() => dialler.refused(to, refusal));
+      return false;
+    }
+    if (dialler.refusalOf(listener, 'dialled') === undefined) return true;
+    // The listener has already accepted the connection when the dialler closes it.
+    this.#node(to).process?.deliver(() => {
+      listener.linkUp(dialler, 'incoming');
+      listener.linkDown(from, 'incoming');
+    });
+    return false;
   }
 
   #observer(): NodeObserver {

@@ -37,6 +37,7 @@ export async function restoreBackup(
     nodeId: nodeId || 1,
     // Only the flag counts, because a file in the configuration may be older than the backup.
     users: flags.aclfile ? createUsers(config).first : undefined,
+    replaces: flags.replaces === undefined ? undefined : parsePredecessors(flags.replaces),
   };
   const print = (line: string): void => output.print({}, line);
   checkRestore(saved, options);
@@ -47,4 +48,13 @@ export async function restoreBackup(
   if (waitMs !== undefined) return;
   print('Locks that were acquired or extended after the backup are missing or expire too early.');
   print('Wait until they would have expired before you start the server.');
+}
+
+/** @throws FencepostError `BAD_OPTION` */
+export function parsePredecessors(list: string): readonly string[] {
+  const items = list.split(',').filter((item) => item !== '');
+  const invalid = items.find((item) => !/^[0-9a-f]{32}@[!-~]{1,255}:\d{1,5}$/.test(item));
+  if (invalid === undefined) return items;
+  const expected = 'expected CLUSTER@HOST:PORT, with a cluster ID and a peer address';
+  throw new FencepostError('BAD_OPTION', `invalid --replaces "${invalid}": ${expected}`);
 }

@@ -33,6 +33,8 @@ export interface ClusterNode {
   /** By peer, why the member couldn't open its link to that peer again. */
   readonly tlsFailures?: ReadonlyMap<number, string> | undefined;
   readonly usersFile?: UsersFileState | undefined;
+  /** The peer addresses of the nodes of a replaced cluster that keep calling the member. */
+  readonly oldNodes?: readonly string[] | undefined;
   /** Whether its data differs from another member's, but no majority shows which is right. */
   readonly isDisputed?: boolean;
   readonly role: ClusterNodeRole;
@@ -136,6 +138,8 @@ export interface ClusterView {
   readonly protocolVersion: number;
   /** The number of voters of the partition that has the fewest; 0 while this node has no data. */
   readonly voterCount: number;
+  /** Returns the clusters that this one has replaced; see `cluster/predecessors.ts`. */
+  predecessors?(): readonly string[];
   /** Sorted by node ID. */
   nodes(): readonly ClusterNode[];
   /** Sorted by partition, starting with partition 0. */
