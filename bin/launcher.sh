@@ -23,4 +23,5 @@ unset NODE_OPTIONS
 
 file=$(command -p readlink -f -- "$0") || exit
 # Without the flag, V8 sizes its young generation by the machine, which wastes memory.
+# shellcheck disable=SC2086 # An empty $heap must be no argument.
 exec "${file%/*/*}/runtime/node" --max-semi-space-size=16 $heap "${file%/*}/fencepost.js" "$@"

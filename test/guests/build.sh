@@ -27,6 +27,7 @@ tools() {
 debian() {
   rm -rf root slim
   # Uses this machine's mirror if it has one, and otherwise the default of debootstrap.
+  # shellcheck disable=SC2016,SC2046
   unshare --mount debootstrap --variant=minbase trixie root \
     $(apt-get indextargets --format '$(REPO_URI)' 'Label: Debian' | sort -u | sed -n 1p)
   in_root apt-get clean
@@ -43,6 +44,7 @@ debian() {
 }
 
 kernel() {
+  # shellcheck disable=SC2016
   in_root sh -ec 'cd /tmp
     apt-get download user-mode-linux
     dpkg -x user-mode-linux*.deb .

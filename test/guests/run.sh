@@ -8,6 +8,7 @@ fail() { echo "guests: $*" >&2; exit 2; }
 files=()
 while [[ $# -gt 0 && $1 != -* ]]; do
   files+=("test/guests/$1.guest.ts")
+  # shellcheck disable=SC2046
   [ -e "${files[-1]}" ] ||
     fail "unknown stage '$1'; choose from:" $(basename -s .guest.ts test/guests/*.guest.ts)
   shift
@@ -54,6 +55,7 @@ exec nsenter --target "\$(pgrep -P "\$(pgrep -P $$)")" --net --pid --mount --wd=
 END
 
 # The network has no route out. When this shell ends, the kernel ends all processes of the run.
+# shellcheck disable=SC2016
 setpriv --pdeathsig KILL unshare --net --pid --kill-child --mount-proc bash -ec '
   trap "exit 130" INT
   unset {http,https,all}_proxy {HTTP,HTTPS,ALL}_PROXY

@@ -39,6 +39,7 @@ const probes = {
   },
   'redis-cli': () => findFailure(['redis-cli', '--version'], 'Debian: redis-tools'),
   script: () => findFailure(['script', '-qec', 'true', '/dev/null'], 'Debian: bsdutils'),
+  shellcheck: () => findFailure(['shellcheck', '--version'], 'Debian: shellcheck'),
   sqlite: () => findFailure(['sqlite3', '--version'], 'Debian: sqlite3'),
   zsh: () => findFailure(['zsh', '-c', ':'], 'Debian: zsh'),
 } satisfies Record<string, Probe>;

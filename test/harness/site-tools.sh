@@ -1,4 +1,6 @@
 # The tools of site.ts: sh site-tools.sh TOOL ARGUMENT... In ssh, MACHINE is the machine's folder.
+# The tools split words and expand patterns on purpose.
+# shellcheck shell=sh disable=SC2044,SC2046,SC2086,SC2254
 set -e
 
 find_machine() {

@@ -41,6 +41,7 @@ const modeWarning =
 function checkOwner(folder: string): void {
   const owner = fs.statSync(folders.identity(folder), { throwIfNoEntry: false })?.uid ?? 0;
   if (process.getuid?.() !== 0 || owner === 0) return;
-  const advice = `run this command as that user, for example with sudo -u '#${owner}'`;
+  const program = '"$(command -v fencepost)"';
+  const advice = `run this command as that user, for example with sudo -u '#${owner}' ${program}`;
   throw new FencepostError('BAD_OPTION', `${folder} belongs to user ${owner}: ${advice}`);
 }
