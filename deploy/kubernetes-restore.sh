@@ -28,8 +28,6 @@ name=$1 file=$2 pod=$1-restore
 # Exists while a restore is incomplete, and holds the users. No release has a dot in its name.
 record=$name.restore
 case $seconds in *[!0-9]* | ??????????*) usage ;; esac
-# The shell would read 030 as an octal number.
-seconds=$(echo "$seconds" | sed 's/^0*\(.\)/\1/')
 case $name$claim in '' | *[!a-z0-9.-]*) usage ;; esac
 
 kube() { kubectl ${namespace:+"--namespace=$namespace"} "$@"; }
@@ -37,6 +35,7 @@ field() { kube get statefulset "$name" --show-managed-fields -o "jsonpath=$1"; }
 delete_pod() { kube delete "pod/$pod" "pvc/$pod-data" --ignore-not-found --timeout 2m >/dev/null; }
 in_pod() { kube exec "$pod" -c fencepost -- "$@"; }
 upload() { kube exec -i "$pod" -c fencepost -- sh -c "cat > /upload/$1"; }
+image_has() { help=$(in_pod fencepost "$1" --help) || exit; echo "$help" | grep -q -e "$2"; }
 has_users() { grep -aq '^user ' "$users"; }
 fail() { printf '%s\n' "$1" >&2 && exit 1; }
 
@@ -76,6 +75,7 @@ check_wait() {
     *) echo "The leases in the backup suggest -w $suggested. Later locks may have had a longer TTL." ;;
   esac
   [ -z "$seconds" ] || return 0
+  printf '%s\n' "$report" | sed -n 's/.*"suggestion":"\(.*\)"}$/In detail, \1./p'
   outcome='Nothing has changed. To restore, put -w and your longest TTL in seconds before the other arguments.'
   exit 64
 }
@@ -83,23 +83,16 @@ check_wait() {
 # Prints the nodes' users as an ACL file, or nothing if no node provides its data. ACL LIST needs
 # a majority, and its output would detach the password of `default` from the secret.
 read_users() {
-  # shellcheck disable=SC2016
-  in_pod sh -ec '
-    save() { fencepost backup /upload/current --node "$@" >/dev/null; }
-    if save "$1" 2>/upload/error; then origin="the cluster"
-    elif save "$1" --from-survivors 2>>/upload/error; then origin="the surviving nodes"
-    else
-      # The advice after the semicolon, such as to create a cluster, is wrong for a restore.
-      while IFS=";" read -r problem _; do echo "$problem"; done </upload/error >&2
-      exit 0
-    fi
-    echo "# the users that $origin had on $(date -u)"
-    node --input-type=module -e "$2" /upload/current' sh "$hosts" '
-    import { describeUsers, userDb } from "./dist/commands/users/users.js";
-    import { readBackup } from "./dist/recovery/restore.js";
-    const [{ committed }] = (await readBackup(process.argv[1])).partitions;
-    const users = [...committed.list(userDb)].map(({ key, value }) => [key, JSON.parse(value)]);
-    process.stdout.write(describeUsers(new Map(users)).join("\n"), "latin1");'
+  set -- fencepost backup /upload/current --node "$hosts"
+  if in_pod "$@" >/dev/null 2>&1; then origin='the cluster'
+  elif in_pod "$@" --from-survivors >/dev/null; then origin='the surviving nodes'
+  else return 0
+  fi
+  echo "# the users that $origin had on $(date -u)"
+  if image_has backup --users; then in_pod fencepost backup --users /upload/current; return; fi
+  in_pod cat /upload/current >"$folder/current"
+  fencepost backup --users "$folder/current" ||
+    fail "The image is older than this script, so install this release's fencepost on this machine."
 }
 
 # Writes the file $users, which stays empty if the users are unknown. The nodes come before the
@@ -120,27 +113,17 @@ choose_users() {
   else
     warning="WARNING: The current users are unknown, so the restore brings back the backup's users, including
 retired passwords. Afterwards, repeat every ACL SETUSER and ACL DELUSER since the backup."
-    printf '%s\n' "$warning" 'To cancel, press Ctrl-C.' >&2
-    count_down 15
+    printf '%s\n' "$warning" 'To cancel, press Ctrl-C within 15 seconds.' >&2
+    sleep 15
   fi
 }
 
 restore_in_pod() {
   if has_users; then
     upload users <"$users"
-    set -- --aclfile /upload/users
+    set -- "$@" --aclfile /upload/users
   fi
-  in_pod fencepost restore /upload/backup "$@" >"$folder/report"
-}
-
-count_down() {
-  left=$1
-  while [ "$left" -gt 0 ]; do
-    echo "   $left s left"
-    step=$(((left - 1) % (left > 60 ? 60 : 10) + 1))
-    sleep "$step"
-    left=$((left - step))
-  done
+  in_pod fencepost restore /upload/backup "$@"
 }
 
 # Helm 4 refuses to change a field that `kubectl scale` has set, until that is forgotten.
@@ -187,7 +170,7 @@ start_pod "ephemeral: { volumeClaimTemplate: { spec: $claim_spec } }"
 upload backup <"$file"
 check_wait
 choose_users
-restore_in_pod
+restore_in_pod >/dev/null
 delete_pod
 
 echo '2. Stopping the cluster.'
@@ -207,7 +190,7 @@ kube delete pod -l "app=$name" --ignore-not-found --timeout 20m ||
   fail "If a pod's machine is dead, turn that machine off, and delete it with kubectl delete node."
 
 # The old volume may be the one that is lost.
-echo '3. Restoring the backup to a new volume for node 1, and deleting the other volumes.'
+echo "3. Restoring the backup to a new volume for node 1 after $seconds seconds, and deleting the other volumes."
 delete_claim 1
 kube create -f - <<END
 apiVersion: v1
@@ -217,17 +200,14 @@ spec: $claim_spec
 END
 start_pod "persistentVolumeClaim: { claimName: data-$name-1 }"
 upload backup <"$file"
-restore_in_pod
-head -n 1 "$folder/report"
+# Release 0.6.0 has no --wait.
+if image_has restore --wait; then restore_in_pod --wait "${seconds}s"; else sleep "$seconds"; restore_in_pod; fi
 delete_pod
 for id in $(seq "$count"); do
   [ "$id" = 1 ] || delete_claim "$id"
 done
 
-echo "4. Waiting $seconds seconds, until the locks of the old cluster have expired."
-count_down "$seconds"
-
-echo '5. Starting the cluster.'
+echo '4. Starting the cluster.'
 kube scale statefulset "$name" --replicas "$count"
 outcome="The backup is restored, but the pods aren't ready yet. Their logs say why."
 kube delete secret "$record" >/dev/null

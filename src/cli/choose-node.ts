@@ -23,7 +23,7 @@ export interface NodeFailure {
   readonly failure: unknown;
 }
 
-interface Choice {
+export interface Choice {
   /** The caller closes the connection. */
   readonly chosen: { readonly address: string; readonly connection: Connection } | undefined;
   readonly failures: readonly NodeFailure[];

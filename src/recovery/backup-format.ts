@@ -64,7 +64,7 @@ export async function* encodeBackup(
   yield hash.digest();
 }
 
-const entryPieceBytes = 256 * 1024;
+export const entryPieceBytes = 256 * 1024;
 
 function* piecesOfEntries(entries: readonly SavedEntry[]): Generator<Buffer> {
   const records: Buffer[] = [];

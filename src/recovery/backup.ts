@@ -97,7 +97,9 @@ export class Backups {
   }
 }
 
-const DIVERGED = error('ERR this node has different data than the majority; back up another node');
+export const DIVERGED = error(
+  'ERR this node has different data than the majority; back up another node',
+);
 
 const ALREADY_RUNNING = error('ERR another client is taking a backup from this node');
 

@@ -3,6 +3,7 @@ import { FencepostError } from '../base/errors.ts';
 import { publicClusterId } from '../cluster/cluster-identity.ts';
 import { noMembers } from '../raft/configuration.ts';
 import { indexOf, termOf } from '../raft/types.ts';
+import { openStateCopy } from '../store/state-copy.ts';
 import { Store } from '../store/store.ts';
 import type { RecoveredPartition } from '../store/types.ts';
 import { encodeBackup } from './backup-format.ts';
@@ -33,7 +34,8 @@ export async function openStopped(folder: string): Promise<StoppedNode> {
     const what = `${folder} has different data than the majority had`;
     throw new FencepostError('DATA_FOLDER_UNUSABLE', `${what}: ${advice}`);
   }
-  const store = await Store.open({ folder, readOnly: true, onFailure: () => undefined });
+  const options = { folder, readOnly: true, openState: openStateCopy };
+  const store = await Store.open({ ...options, onFailure: () => undefined });
   try {
     const recovered = Array.from({ length: store.recovered.size }, (_, id) =>
       store.recovered.get(id),

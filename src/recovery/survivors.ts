@@ -1,5 +1,5 @@
 import { createHash } from 'node:crypto';
-import { ByteReader } from '../base/byte-codec.ts';
+import { ByteReader, ByteWriter } from '../base/byte-codec.ts';
 import { assert, FencepostError } from '../base/errors.ts';
 import type { RecoveredCheckpoint } from '../store/types.ts';
 import {
@@ -8,31 +8,32 @@ import {
   backupMagic,
   decodeHeader,
   encodeStart,
+  entryPieceBytes,
   type LogTail,
+  recordOf,
 } from './backup-format.ts';
 
 /*
  * Combines the backups of the nodes that have survived the loss of a majority. Each partition comes
  * from the node that would win an election among them (thesis 3.6.1). That node's log contains
- * every committed entry that any survivor has.
+ * every committed entry that any survivor has. The headers decide that, so the rest is streamed.
  */
 
 export interface Survivor {
   readonly address: string;
   readonly header: BackupHeader;
-  readonly file: Buffer;
   readonly replicas: readonly SavedReplica[];
+  /** The records after the header, with undefined after each partition. Verifies the hash last. */
+  readonly records: AsyncGenerator<Buffer | undefined, undefined>;
 }
 
 interface SavedReplica extends LogTail {
   readonly checkpoint: RecoveredCheckpoint;
   readonly lastIndex: number;
-  /** The partition's records. */
-  readonly bytes: Buffer;
 }
 
 export interface Combination {
-  readonly pieces: readonly Buffer[];
+  readonly pieces: AsyncIterable<Buffer>;
   /** Whether a node had a leader after all, so that nothing is missing. */
   readonly isComplete: boolean;
   readonly createdAtMs: number;
@@ -40,24 +41,47 @@ export interface Combination {
   readonly sources: readonly string[];
 }
 
-/** @throws FencepostError `DATA_…` */
-export function readSurvivor(address: string, file: Buffer): Survivor {
-  if (!hashOf([file.subarray(0, -backupHashBytes)]).equals(file.subarray(-backupHashBytes))) {
-    throw new FencepostError('DATA_DAMAGED', 'its backup is incomplete');
-  }
-  const reader = new ByteReader(file);
-  reader.bytes(backupMagic.length);
-  const nextRecord = (): Buffer => reader.bytes(reader.u32());
-  const header = decodeHeader(nextRecord());
+/** Reads only the header of a backup. @throws FencepostError `DATA_…` */
+export async function readSurvivor(
+  address: string,
+  pieces: AsyncIterator<Buffer>,
+): Promise<Survivor> {
+  const incomplete = (why: string): never => {
+    throw new FencepostError('DATA_DAMAGED', `the backup of ${address} is incomplete: ${why}`);
+  };
+  const hash = createHash('sha256');
+  let rest: Buffer = Buffer.alloc(0);
+  const take = async (length: number): Promise<Buffer> => {
+    while (rest.length < length) {
+      const { done, value } = await pieces.next();
+      if (done) incomplete('it ends too early');
+      rest = rest.length === 0 ? value : Buffer.concat([rest, value]);
+    }
+    const bytes = rest.subarray(0, length);
+    rest = rest.subarray(length);
+    hash.update(bytes);
+    return bytes;
+  };
+  const nextRecord = async (): Promise<Buffer> => take((await take(4)).readUInt32LE());
+  await take(backupMagic.length);
+  const header = decodeHeader(await nextRecord());
   const replicas = header.checkpoints.map((checkpoint, id) => {
     const tail = header.tails[id] ?? { entryCount: 0, lastTerm: checkpoint.term };
-    const start = reader.offset;
-    for (let count = 0; count < tail.entryCount; count += 1) nextRecord();
-    for (let rowCount = 1; rowCount > 0; ) rowCount = new ByteReader(nextRecord()).varint();
-    const lastIndex = checkpoint.index + tail.entryCount;
-    return { ...tail, checkpoint, lastIndex, bytes: file.subarray(start, reader.offset) };
+    return { ...tail, checkpoint, lastIndex: checkpoint.index + tail.entryCount };
   });
-  return { address, header, file, replicas };
+  async function* records(): Survivor['records'] {
+    for (const { entryCount } of replicas) {
+      for (let count = 0, isLast = false; !isLast; count += 1) {
+        const record = await nextRecord();
+        isLast = count >= entryCount && new ByteReader(record).varint() === 0;
+        yield record;
+      }
+      yield undefined;
+    }
+    const digest = hash.copy().digest();
+    if (!digest.equals(await take(backupHashBytes))) incomplete("its SHA-256 doesn't match");
+  }
+  return { address, header, replicas, records: records() };
 }
 
 /** @throws FencepostError `BAD_OPTION` if the nodes belong to different clusters */
@@ -71,18 +95,21 @@ export function combine(survivors: readonly Survivor[]): Combination {
     throw new FencepostError('BAD_OPTION', `${problem}; name those of one cluster with --node`);
   }
   const current = survivors.find(({ header }) => header.tails.length === 0);
-  if (current !== undefined) {
-    const { address, header, file, replicas } = current;
-    const sources = replicas.map(() => address);
-    return { pieces: [file], isComplete: true, createdAtMs: header.createdAtMs, sources };
-  }
-  const chosen = first.replicas.map((_, id) => mostRecentOf(survivors, id));
+  const isComplete = current !== undefined;
+  const chosen = first.replicas.map((_, id) =>
+    mostRecentOf(isComplete ? [current] : survivors, id),
+  );
   const createdAtMs = Math.min(...chosen.map(({ survivor }) => survivor.header.createdAtMs));
   const checkpoints = chosen.map(({ checkpoint }) => checkpoint);
-  const start = encodeStart({ clusterId, createdAtMs, checkpoints, tails: chosen });
-  const pieces = [start, ...chosen.map(({ bytes }) => bytes)];
-  const sources = chosen.map(({ survivor }) => survivor.address);
-  return { pieces: [...pieces, hashOf(pieces)], isComplete: false, createdAtMs, sources };
+  const start = encodeStart({
+    clusterId,
+    createdAtMs,
+    checkpoints,
+    tails: isComplete ? [] : chosen,
+  });
+  const nodes = chosen.map(({ survivor }) => survivor);
+  const sources = nodes.map(({ address }) => address);
+  return { pieces: piecesOf(start, nodes), isComplete, createdAtMs, sources };
 }
 
 /** Returns whether an earlier backup of the same cluster has entries that all survivors lack. */
@@ -113,6 +140,28 @@ function mostRecentOf(
   });
 }
 
-function hashOf(pieces: readonly Buffer[]): Buffer {
-  return pieces.reduce((hash, piece) => hash.update(piece), createHash('sha256')).digest();
+/** @param sources the chosen node, by partition */
+async function* piecesOf(start: Buffer, sources: readonly Survivor[]): AsyncGenerator<Buffer> {
+  const hash = createHash('sha256');
+  const writer = new ByteWriter();
+  const flush = (): Buffer => {
+    const piece = writer.take();
+    hash.update(piece);
+    return piece;
+  };
+  writer.bytes(start);
+  for (const source of sources) {
+    // The nodes take turns, because a node ends a backup that its client has stopped reading.
+    for (const reading = new Set(sources); reading.size > 0; ) {
+      for (const node of reading) {
+        const { value: record } = await node.records.next();
+        if (record === undefined) reading.delete(node);
+        else if (node === source) writer.bytes(recordOf(record));
+      }
+      if (writer.length >= entryPieceBytes) yield flush();
+    }
+  }
+  // The file gets its hash only after those of its sources have been verified.
+  for (const { records } of sources) await records.next();
+  yield Buffer.concat([flush(), hash.digest()]);
 }

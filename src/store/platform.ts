@@ -285,7 +285,7 @@ export function stateFileCountMax(openFileLimit: number): number {
 /** Opens a LevelDB database, which locks its folder. */
 export async function openLevelState(folder: string): Promise<StateBackend> {
   const names = nodeDisk.existsSync(folder) ? nodeDisk.readdirSync(folder) : [];
-  if (names.some((name) => name.endsWith('.ldb')) && !names.includes('CURRENT')) {
+  if (names.some((name) => /\.(ldb|sst)$/.test(name)) && !names.includes('CURRENT')) {
     // Without this file, LevelDB would create an empty database and delete the existing tables.
     throw new FencepostError('DATA_DAMAGED', `${path.join(folder, 'CURRENT')} is missing`);
   }

@@ -132,7 +132,8 @@ export class Store {
     } catch (error) {
       if (error instanceof AssertionError) throw error;
       const failure = diskError(error, `opening ${options.folder}`);
-      if (failure.code === 'DISK_FULL') dropBallast(defaulted.disk, options.folder);
+      if (failure.code === 'DISK_FULL' && !options.readOnly)
+        dropBallast(defaulted.disk, options.folder);
       throw failure;
     }
   }

@@ -1,34 +1,52 @@
-import { execFileSync } from 'node:child_process';
+import { execFile } from 'node:child_process';
 import fs from 'node:fs';
-import { tmpdir } from 'node:os';
 import { join } from 'node:path';
+import { promisify } from 'node:util';
 import { expect, onTestFinished, test } from 'vitest';
 import { Connection } from '../harness/connection.ts';
-import { repositoryFolder } from '../harness/product.ts';
+import { fencepostCommand, productEnvironment, repositoryFolder } from '../harness/product.ts';
 import { runMain } from '../harness/run-main.ts';
 import { startServer } from '../harness/server-process.ts';
+import { temporaryFolder } from '../store/temporary-folder.ts';
 
-/* The script imports modules of the build. `npm run guests -- kubernetes` runs the whole script. */
+/* `npm run guests -- kubernetes` runs the script with the real kubectl. */
 
-test("the restore script reads a backup's users, without the password of requirepass", {
-  tags: 'nightly',
-}, async () => {
-  const folder = fs.mkdtempSync(join(tmpdir(), 'fencepost-'));
-  onTestFinished(() => fs.rmSync(folder, { recursive: true }));
-  const server = await startServer();
-  onTestFinished(async () => {
-    await server.stop();
-  });
-  const client = await Connection.open(server.port);
-  await client.send('CONFIG', 'SET', 'requirepass', 'secret');
-  await client.send('ACL', 'SETUSER', 'app', 'on', '>password', '~app:*', '+@lock');
-  const file = join(folder, 'backup');
-  await runMain(['backup', file, '--url', `redis://:secret@127.0.0.1:${server.port}`]);
-
+test('the restore script waits, and keeps the current users, without requirepass', async () => {
+  const pod = temporaryFolder();
   const cwd = repositoryFolder();
-  const script = fs.readFileSync(join(cwd, 'deploy/kubernetes-restore.sh'), 'utf8');
-  const args = ['--input-type=module', '-e', /import \{[^']*/.exec(script)?.[0] ?? '', file];
-  expect(String(execFileSync(process.execPath, args, { cwd }))).toMatch(
-    /^user app on .*#5e8848\w+ ~app:\* .*\+@lock\nuser default on nopass /,
+  fs.mkdirSync(pod);
+  fs.symlinkSync(join(cwd, 'test/deploy/kubectl.sh'), join(pod, 'kubectl'));
+  fs.symlinkSync(fencepostCommand, join(pod, 'fencepost'));
+  const server = await startServer();
+  onTestFinished(async () => void (await server.stop()));
+  const client = await Connection.open(server.port);
+  await client.send('KLOCK', 'order:1', 'worker', '3600000');
+  await client.send('ACL', 'SETUSER', 'retired', 'on', '>leaked');
+  const file = join(pod, 'locks.backup');
+  await runMain(['backup', file, '--port', `${server.port}`]);
+  await client.send('CONFIG', 'SET', 'requirepass', 'secret');
+  await client.send('ACL', 'DELUSER', 'retired');
+  await client.send('ACL', 'SETUSER', 'app', 'on', '>password', '~app:*', '+@lock');
+
+  const env = {
+    ...productEnvironment(),
+    PATH: `${pod}:${process.env.PATH}`,
+    POD: pod,
+    IMAGE: fencepostCommand,
+    FENCEPOST_PORT: `${server.port}`,
+    FENCEPOST_REQUIREPASS: 'secret',
+  };
+  const restore = (...flags: string[]) =>
+    promisify(execFile)('sh', ['deploy/kubernetes-restore.sh', ...flags, 'locks', file], {
+      cwd,
+      env,
+    });
+  const refusal = await restore().catch((failure) => failure);
+  expect(refusal.stdout).toMatch(/suggest -w 3600\..*'order:\*' 1h/s);
+  expect(fs.readFileSync(join(pod, 'calls'), 'utf8')).not.toContain('scale');
+
+  expect((await restore('-w', '01')).stdout).toMatch(/Stopping.* 1s left\nrestored .*Starting/s);
+  expect((await runMain(['backup', '--users', join(pod, 'data')])).stdout).toMatch(
+    /^user app on .*#5e8848\w+ ~app:\* .*\+@lock\nuser default on nopass .*\n$/,
   );
 });

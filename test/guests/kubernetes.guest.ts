@@ -249,7 +249,7 @@ describe('faults', () => {
       await paste('--from-survivors');
       const killed = await desk(`: > log
         TMPDIR=$PWD setsid sh deploy/kubernetes-restore.sh -w 999 fencepost locks.backup &> log &
-        until grep -q '999 s left' log; do kill -0 $!; sleep 1; done
+        until grep -q '16m39s left' log; do kill -0 $!; sleep 1; done
         kill -9 -- -$!; cat log`);
       const kept = /Keeping the users that the surviving nodes had.*/.exec(killed)?.[0];
       await expect(upgrade('')).rejects.toThrow('a restore has stopped the cluster');

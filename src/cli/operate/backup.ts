@@ -4,7 +4,9 @@ import { pipeline } from 'node:stream/promises';
 import { FencepostError } from '../../base/errors.ts';
 import type { Connection } from '../../client/connection.ts';
 import { ClusterDownError, ReplyError } from '../../client/errors.ts';
+import { isMistake } from '../../client/failures.ts';
 import { type ClientOptions, readSettings as readClientSettings } from '../../client/settings.ts';
+import { describeUsers, userDb } from '../../commands/users/users.ts';
 import { findLongestLease } from '../../recovery/longest-lease.ts';
 import { countHiddenValues, countKeys, readBackup, verifyBackup } from '../../recovery/restore.ts';
 import { backUpStopped } from '../../recovery/stopped-node.ts';
@@ -13,6 +15,7 @@ import { publishDraft } from '../../store/replace-file.ts';
 import { chooseNode, closeAfter, type NodeFailure } from '../choose-node.ts';
 import { formatTable, type Output } from '../output.ts';
 import { shellWord } from '../setup/settings.ts';
+import { describeSuggestion } from './lease-wait.ts';
 
 /**
  * `fencepost backup FILE`: copies the data of a running server to a file, or to the standard output
@@ -52,10 +55,7 @@ export function restoreAdvice(file: string): string {
 const survivorsAdvice = '; if most of the nodes are lost for good, add --from-survivors';
 
 /** An incomplete copy never gets the final name. */
-export async function saveBackup(
-  file: string,
-  pieces: AsyncIterable<Buffer> | Iterable<Buffer>,
-): Promise<void> {
+export async function saveBackup(file: string, pieces: AsyncIterable<Buffer>): Promise<void> {
   const draft = `${file}.incomplete`;
   try {
     if (file === '-') return await pipeline(pieces, process.stdout, { end: false });
@@ -94,13 +94,13 @@ async function* piecesFrom(options: ClientOptions): AsyncGenerator<Buffer> {
     const { address, connection } = choice.chosen;
     let hasBegun = false;
     try {
-      for await (const piece of download(connection, timeoutMs)) {
+      for await (const piece of download(choice.chosen, timeoutMs)) {
         hasBegun = true;
         yield piece;
       }
       return;
     } catch (failure) {
-      if (hasBegun) throw clearestOf([{ address, failure }]);
+      if (hasBegun) throw failure;
       failures.push({ address, failure });
     } finally {
       connection.close();
@@ -109,14 +109,16 @@ async function* piecesFrom(options: ClientOptions): AsyncGenerator<Buffer> {
 }
 
 export async function* download(
-  connection: Connection,
+  { address, connection }: { readonly address: string; readonly connection: Connection },
   timeoutMs: number,
   ...options: readonly string[]
 ): AsyncGenerator<Buffer> {
   for (let words = options; ; words = ['NEXT']) {
     const timer = closeAfter(connection, timeoutMs);
     const request = connection.sendForBytes(['FENCEPOST', 'BACKUP', ...words]);
-    const piece = await request.finally(() => clearTimeout(timer));
+    const piece = await request
+      .catch((failure: unknown) => Promise.reject(clearestOf([{ address, failure }])))
+      .finally(() => clearTimeout(timer));
     if (!(piece instanceof Buffer)) return;
     yield piece;
   }
@@ -125,10 +127,11 @@ export async function* download(
 /** A refusal or a mistake in the settings explains more than that another node is down. */
 function clearestOf(failures: readonly NodeFailure[]): unknown {
   const explained = failures.findLast(
-    ({ failure }) => failure instanceof ReplyError || failure instanceof FencepostError,
+    ({ failure }) => failure instanceof ReplyError || isMistake(failure),
   );
   if (explained !== undefined) return explained.failure;
   const [first] = failures;
+  if (first?.failure instanceof FencepostError) return first.failure;
   return new FencepostError('NO_REPLY', `no reply from ${first?.address}`, first?.failure);
 }
 
@@ -136,7 +139,9 @@ function clearestOf(failures: readonly NodeFailure[]): unknown {
 export async function checkBackup(file: string, output: Output): Promise<void> {
   const saved = await readBackup(file);
   const { clusterId, createdAtMs, partitions } = saved;
-  const suggestedWaitSeconds = findLongestLease(saved)?.seconds ?? null;
+  const longest = findLongestLease(saved);
+  const suggestedWaitSeconds = longest.seconds || null;
+  const suggestion = describeSuggestion(longest);
   const rows = partitions.slice(1).map(({ committed }, at) => {
     const keys = countKeys(committed);
     const values = countHiddenValues(committed);
@@ -150,7 +155,14 @@ export async function checkBackup(file: string, output: Output): Promise<void> {
   );
   const source = `cluster ${clusterId}${time === undefined ? '' : `, ${time}`}`;
   output.print(
-    { cluster: clusterId, time, scripts, partitions: rows, suggestedWaitSeconds },
+    { cluster: clusterId, time, scripts, partitions: rows, suggestedWaitSeconds, suggestion },
     `${source}, ${scripts} scripts\n\n${table.trimEnd()}`,
   );
+}
+
+/** `fencepost backup --users FILE`: prints the stored users, which lack `requirepass`. */
+export async function printUsers(file: string): Promise<void> {
+  const stored = (await readBackup(file)).partitions[0]?.committed.list(userDb) ?? [];
+  const users = new Map([...stored].map(({ key, value }) => [key, JSON.parse(value)]));
+  for (const line of describeUsers(users)) process.stdout.write(`${line}\n`, 'latin1');
 }

@@ -8,10 +8,21 @@ import type { LongestLease } from '../../recovery/longest-lease.ts';
  * suggestion.
  */
 
-export function describeSuggestion(longest: LongestLease | undefined): string {
-  if (longest === undefined) return 'the backup has no lease with a TTL that could suggest a time';
-  const wait = `--wait ${formatSeconds(longest.seconds)}`;
-  return `the backup's longest lease, ${quoted(longest.name)}, suggests at least ${wait}`;
+export function describeSuggestion({ seconds, patterns, jobs }: LongestLease): string {
+  const leases = patterns.map(([pattern, ttl]) => `${quoted(pattern)} ${formatSeconds(ttl)}`);
+  const wait =
+    seconds === 0
+      ? 'the backup has no lease with a TTL that could suggest a time'
+      : `the backup's longest lease, ${quoted(patterns[0]?.[0] ?? '')}, suggests at least ` +
+        `--wait ${formatSeconds(seconds)}. To wait less, first stop the programs whose leases ` +
+        `are longer than your wait. The longest are ${listOf(leases)}`;
+  if (jobs.length === 0) return wait;
+  return `${wait}. Minimum holds don't count, so jobs may repeat: ${listOf(jobs.map(quoted))}`;
+}
+
+function listOf(items: readonly string[], countMax = 10): string {
+  const rest = items.length > countMax ? `, and ${items.length - countMax} more` : '';
+  return items.slice(0, countMax).join(', ') + rest;
 }
 
 /** Formats a duration without rounding it, as in `1h30m`. */

@@ -2,6 +2,7 @@ import fs from 'node:fs';
 import { join } from 'node:path';
 import { gunzipSync, gzipSync } from 'node:zlib';
 import { expect, onTestFinished, test } from 'vitest';
+import { openLevelState } from '../../../src/store/platform.ts';
 import { Connection } from '../../harness/connection.ts';
 import { NodeGroup } from '../../harness/node-group.ts';
 import { runMain } from '../../harness/run-main.ts';
@@ -40,6 +41,61 @@ test('a running or stopped survivor provides every lock that it has stored', {
   expect(await backUp('--from-survivors')).toMatchObject({ code: 69 });
   await runMain(['backup', `${file}-2`, '--from-folder', group.place(3).folder]);
   await expectLocks(`${file}-2`, token);
+});
+
+test('an empty node is left out, but a node that withholds its data fails the backup', {
+  tags: 'nightly',
+}, async () => {
+  const group = await NodeGroup.start({ nodeCount: 5, partitionCount: 1 });
+  onTestFinished(() => group.stop());
+  const file = join(group.folder, 'backup');
+  const backUp = (ids: number[], login = '') => {
+    const nodes = ids.map((id) => `redis://${login}127.0.0.1:${group.portOf(id)}`).join();
+    return runMain(['backup', file, '--from-survivors', '--node', nodes]);
+  };
+  await group.end(2, 'SIGKILL');
+  await group.ask(1, 'ACL', 'SETUSER', 'late', 'on', '>secret', '~*', '+@all');
+  expect(await backUp([1], 'late:secret@')).toMatchObject({ code: 0 });
+  fs.rmSync(file);
+  for (const id of [3, 4, 5]) await group.end(id, 'SIGKILL');
+  fs.rmSync(group.place(3).folder, { recursive: true });
+  for (const id of [2, 3]) await group.start(id);
+  for (const login of ['', 'late:secret@']) {
+    const { code, stderr } = await backUp([1, 2, 3, 4], login);
+    expect(stderr).toContain(`because 127.0.0.1:${group.portOf(2)} may have newer data`);
+    expect(stderr).toContain(`--node 127.0.0.1:${group.portOf(1)}\n`);
+    expect([code, fs.existsSync(file)]).toEqual([69, false]);
+  }
+  expect(await backUp([1, 3, 4])).toMatchObject({ code: 0 });
+});
+
+test("a folder's backup changes no file, and its suggestion leaves out minimum holds", async () => {
+  const dataFolder = temporaryFolder();
+  const file = `${dataFolder}.backup`;
+  const backUp = () => runMain(['backup', file, '--from-folder', dataFolder]);
+  const server = await startServer({ dataFolder });
+  onTestFinished(async () => void (await server.stop()));
+  const port = ['--port', `${server.port}`];
+  await runMain(['run', ...port, '--hold-at-least', '12h', 'invoices', '--', 'true']);
+  for (const [name, ttl] of Object.entries({ 'order:1': '5m', 'order:2': '9m', report: '1h' }))
+    await runMain(['lock', name, '--ttl', ttl, ...port]);
+  expect((await backUp()).stderr).toContain(`has the data folder ${dataFolder} open`);
+  // A backup writes a checkpoint, which becomes a table when the database is opened again.
+  await runMain(['backup', file, ...port]);
+  await server.stop();
+  await (await openLevelState(join(dataFolder, 'state'))).close();
+  const listFiles = () =>
+    fs
+      .readdirSync(dataFolder, { recursive: true, encoding: 'utf8' })
+      .map((name) => `${name} ${fs.statSync(join(dataFolder, name)).ctimeMs}`);
+  const before = listFiles();
+  expect(before.join()).toContain('.ldb');
+  expect(await backUp()).toMatchObject({ code: 0 });
+  expect(listFiles()).toEqual(before);
+  expect(JSON.parse((await runMain(['backup', '--check', file, '--json'])).stdout)).toMatchObject({
+    suggestedWaitSeconds: 3600,
+    suggestion: expect.stringMatching(/are 'report' 1h, 'order:\*' 9m\. .* repeat: 'invoices'$/),
+  });
 });
 
 test('this build restores the backup in format 2 that 0.7.0 has written', async () => {
