@@ -56,6 +56,7 @@ async function linked() {
   const cluster = {
     hello: () => helloOf(1),
     accept: () => undefined,
+    oldNodes: { findRefusal: () => undefined },
     linkUp: () => undefined,
     health: { linkDown: () => undefined },
     helloOf: () => undefined,
