@@ -7,8 +7,9 @@ set -efu
 umask 022
 unset NODE_OPTIONS
 cd "$(dirname "$0")"
-# Sets id, address, version, archives, files, has_cluster, http (this node's HTTP port) and others
-# (those of the others).
+# http is this node's HTTP port, and others has those of the other nodes.
+id='' address='' version='' archives='' files='' has_cluster='' http='' others=''
+# shellcheck source=/dev/null
 . ./node.env
 
 etc=/etc/fencepost
@@ -27,11 +28,10 @@ override='To install anyway, which can stop all locking, first run "sudo systemc
 main() {
   case $* in '' | --no-start | --check) ;; *) fail 'use --no-start, --check or no option' ;; esac
   check_machine
-  if uses_npm; then check_npm; else check_node_options; unpack; fi
-  check_address
+  if uses_npm; then check_npm; else unpack; fi
   check_edits
+  check_folder "$@"
   previous=$(readlink -f /opt/fencepost || true)
-  if [ "$*" != --no-start ] && is_running; then check_running_node; fi
   [ "$*" != --check ] || return 0
   old_port=$(grep -s . $outdated || installed_port)
   was_ready=false
@@ -68,23 +68,10 @@ check_machine() {
 
 check_npm() {
   archive=fencepost.tgz node=/usr/bin/node
-  command -v npm > /dev/null &&
-    $node -e 'process.exit(+(parseInt(process.versions.node) < 20))' 2> /dev/null ||
+  { command -v npm > /dev/null &&
+    $node -e 'process.exit(+(parseInt(process.versions.node) < 20))' 2> /dev/null; } ||
     fail "the npm archive needs npm, and Node.js 20 or newer at $node." \
       "Install them, or $(archive_advice)."
-}
-
-check_node_options() {
-  # The value can continue on further lines, up to the next variable.
-  options=$(grep -sv '^[[:space:]]*[#;]' $variables | tr -d '"\047\r\134' | awk '
-    /^[ \t]*[A-Za-z_][A-Za-z_0-9 \t]*=/ { if (inside = sub(/^[ \t]*NODE_OPTIONS[ \t]*=/, "")) value = "" }
-    inside { value = value " " $0 }
-    END { print value }')
-  for option in $options; do
-    echo "$option" | grep -Eqx -- '--max.(old.space.size=[1-9][0-9]{2,6}|semi.space.size=16)' ||
-      fail "the Linux archive would ignore $option in $variables. Remove it from NODE_OPTIONS," \
-        "or leave only the npm archive in the workstation's folder."
-  done
 }
 
 # Tries the new program before anything depends on it.
@@ -100,7 +87,7 @@ unpack() {
     program=$(mktemp -d "$releases/$version-XXXXXX")
     trap discard_unused_program EXIT
     trap 'exit 1' HUP INT TERM
-    tar -xzof "$archive" -C "$program" --strip-components 1 && is_complete "$program" ||
+    { tar -xzof "$archive" -C "$program" --strip-components 1 && is_complete "$program"; } ||
       fail "can't unpack $archive; check the workstation's archive, and the free space here"
     chmod -R u=rwX,go=rX "$program"
   fi
@@ -108,18 +95,6 @@ unpack() {
     fail "the program doesn't run on this machine; see docs/install.md for what it needs"
   [ "$actual" = "$version" ] || fail "the archive contains version $actual; $(archive_advice)"
   node=$program/runtime/node
-}
-
-check_address() {
-  bound=$("$node" -e 'const server = net.createServer().listen(0, process.argv[1], () => {
-    console.log(server.address().address); server.close(); })' "$address" 2> /dev/null) ||
-    fail "this machine doesn't have the address $address." \
-      'Use the right machine, or run "fencepost cluster setup" with the right addresses.'
-  # Debian gives a machine's own name this address, which other machines can't reach.
-  [ "$bound" != 127.0.1.1 ] || fail "$address resolves to $bound here; correct /etc/hosts"
-  old_id=$(variable NODE_ID)
-  [ "${old_id:-$id}" = "$id" ] ||
-    fail "this machine is node $old_id; to reuse it, see docs/operate/cluster.md#remove-a-node"
 }
 
 # A file that was edited on this machine may be newer than the workstation's.
@@ -134,14 +109,13 @@ check_edits() {
   done
 }
 
-check_running_node() {
-  [ -n "$old_id" ] || fail 'a single server is running here; see docs/operate/grow.md'
-  [ "$(variable HOST)" = "$address" ] ||
-    fail "the node is running at $(variable HOST); see docs/operate/cluster.md#move-a-node"
-  [ ! -e $etc/cluster-secret ] ||
-    { secrets $etc; secrets fencepost; } | sort | uniq -d | grep -q . ||
-    fail "the running node has another cluster secret. Use its cluster's folder, or see" \
-      "docs/operate/tls.md#replace-the-cluster-secret. $override"
+check_folder() {
+  [ "$*" != --check ] || shift
+  uses_npm || set -- "$@" --bundled
+  has_program || set -- "$@" --new-program "$version"
+  if is_running; then set -- "$@" --running; fi
+  for file in $files; do set -- "$@" "$file"; done
+  "$node" check.mjs --etc /etc --id "$id" --address "$address" "$@"
 }
 
 # A running node reloads its certificates, and gets its users and members from its cluster.
@@ -197,7 +171,7 @@ install_program() {
 }
 
 discard_unused_program() {
-  [ "$program" -ef /opt/fencepost ] || rm -rf "$program"
+  is_same "$program" /opt/fencepost || rm -rf "$program"
   rmdir $releases 2> /dev/null || true
 }
 
@@ -206,9 +180,8 @@ discard_unused_program() {
 remove_old_releases() {
   [ -d $releases ] && [ -s "$previous/archive.sha256" ] &&
     ! cmp -s "$previous/archive.sha256" /opt/fencepost/archive.sha256 || return 0
-  for name in $(ls $releases | grep -Ex '[0-9.]+-[[:alnum:]]{6}'); do
-    [ "$releases/$name" -ef /opt/fencepost ] || [ "$releases/$name" -ef "$previous" ] ||
-      rm -rf "${releases:?}/$name"
+  find $releases/ -maxdepth 1 | grep -E '/[0-9.]+-[[:alnum:]]{6}$' | while read -r old; do
+    is_same "$old" /opt/fencepost || is_same "$old" "$previous" || rm -rf "$old"
   done
 }
 
@@ -220,6 +193,7 @@ install_files() {
     ln -sfn /opt/fencepost/bin/fencepost $command_link
   fi
   mkdir -p $etc
+  tail -n 1 revisions | replace $etc/.revision
   for file in $files; do
     sum=$(checksum "$file")
     grep -qsxF "$sum" $etc/.installed || (umask 077; echo "$sum" >> $etc/.installed)
@@ -299,14 +273,13 @@ is_running() { systemctl is-active --quiet fencepost; }
 has_program() { sha256sum < "$archive" | cmp -s - "$program/archive.sha256"; }
 is_complete() { (cd "$1" && sha256sum -c SHA256SUMS > /dev/null); }
 is_executable() { [ -x "$1/bin/fencepost" ] && [ -x "$1/runtime/node" ]; }
+is_same() { [ "$(readlink -f "$1")" = "$(readlink -f "$2")" ]; }
 uses_npm() { [ "$archives" = fencepost.tgz ]; }
 architecture() { uname -m | sed 's/x86_64/x64/; s/aarch64/arm64/'; }
 need() { for tool; do command -v "$tool" > /dev/null || fail "$tool is missing; install it first"; done; }
 mark_outdated() { mkdir -p $etc; echo "$old_port" > $outdated; }
 problem_in() { printf '%s\n' "$1" | sed -n 's/^\[-\][a-z]* failed: //p' | head -n 1; }
-variable() { grep -s "^FENCEPOST_$1=" $variables | tail -n 1 | cut -d = -f 2 | tr -d "\"'"; }
 checksum() { grep -asv '^peers ' "$1" | sha256sum; }
-secrets() { tr -d '\r' < "$1/cluster-secret" | grep -a '^[^#]' | sort -u; }
 say() { echo "node $id: $*"; }
 fail() { say "$@" >&2; exit 1; }
 

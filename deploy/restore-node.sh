@@ -3,18 +3,26 @@
 set -efu
 umask 077
 cd "$(dirname "$0")"
-# Sets id, and on the first node also wait, aclfile and tokens_above.
+# Only the first node has the last three.
+id='' wait='' aclfile='' tokens_above=''
+# shellcheck source=/dev/null
 . ./node.env
 
 data=/var/lib/fencepost
 
 main() {
   case $* in
-    check) check ;;
-    empty) empty ;;
-    restore) restore ;;
+    inspect | check | empty | restore | 'record '*) "$@" ;;
     *) fail 'run the commands that "fencepost cluster setup --restore" prints' ;;
   esac
+}
+
+# Leaves out the data of an interrupted restore, unless a node has run on it.
+inspect() {
+  grep -s . $data-machine/restores > state || true
+  [ ! -e $data/identity ] || cmp -s $data/identity $data-machine/restored-identity ||
+    echo "identity $(base64 -w 0 $data/identity)" >> state
+  chown "$(stat -c %u .)" state
 }
 
 # The trial also shows that the clock is plausible.
@@ -22,7 +30,7 @@ check() {
   sh install.sh --check
   check_room
   sh install.sh --no-start
-  [ -n "${wait:-}" ] || return 0
+  [ -n "$wait" ] || return 0
   rm -rf $data.trial
   restore_to $data.trial --wait 0 > /dev/null
   rm -r $data.trial
@@ -56,7 +64,14 @@ empty() {
 restore() {
   restore_to $data --wait "$wait"
   chown -R fencepost: $data/
-  rm restore.backup
+  cp $data/identity $data-machine/restored-identity
+  sync
+}
+
+record() {
+  mkdir -p $data-machine
+  echo "$1" >> $data-machine/restores
+  rm -f restore.backup
   sync
 }
 

@@ -1,7 +1,7 @@
 import { once } from 'node:events';
 import { connect } from 'node:tls';
 import { expect, onTestFinished, test } from 'vitest';
-import { blocksOf, blockWith } from '../harness/manual.ts';
+import { blocksOf, blockWith, printedCommands } from '../harness/manual.ts';
 import { Prng } from '../harness/prng.ts';
 import { repositoryFolder } from '../harness/product.ts';
 import { Site } from '../harness/site.ts';
@@ -46,6 +46,9 @@ const guides = [
   stopFully,
   restoreOldBackup,
   loseMajority,
+  useStaleCopy,
+  repeatOldRestore,
+  bootLostMachines,
 ];
 
 test.skipIf(process.platform !== 'linux')(
@@ -233,6 +236,47 @@ async function loseMajority(): Promise<void> {
   site.swap(2, 5);
   for (const number of [1, 2]) site.addMachine(number);
   await restore(blockWith('--from-survivors', 'recover'));
+}
+
+async function useStaleCopy(): Promise<void> {
+  await site.paste('cp -a . ../stale');
+  await site.install(`echo 'max-ttl 172800000' >> fencepost/fencepost.conf; ${setup}`);
+  const commands = printedCommands(
+    await site.paste('cd ../stale; fencepost cluster setup --renew'),
+  );
+  await expect(site.paste(`cd ../stale; ${commands}`)).rejects.toThrow('- max-ttl 172800000');
+}
+
+/** A second restore would change the token of the lock that the load keeps. */
+async function repeatOldRestore(): Promise<void> {
+  const prepare = 'fencepost cluster setup --restore locks.backup --wait 1s';
+  await load.stop();
+  await site.paste(`${prepare}; cp -a . ../unused`);
+  await restore(`${prepare}; cp -a . ../used`);
+  expect(await site.paste('sh ../used/restore-job/restore.sh')).toContain('already been restored');
+  await expect(site.paste('sh ../unused/restore-job/restore.sh')).rejects.toThrow('is outdated');
+}
+
+async function bootLostMachines(): Promise<void> {
+  await load.stop();
+  for (const number of [1, 2]) {
+    await site.on(number, 'systemctl kill');
+    site.swap(number, number + 20);
+    site.addMachine(number);
+  }
+  await restore(blockWith('--from-survivors', 'recover'));
+  for (const old of [21, 22]) await site.on(old, 'systemctl start');
+  for (const old of [21, 22]) {
+    const files = () => site.on(old, 'systemctl is-active || ls /var/lib/fencepost');
+    await expect.poll(files, { timeout: 90_000 }).toContain('superseded');
+  }
+  await site.on(3, 'systemctl stop');
+  for (const old of [21, 22]) await site.on(old, 'systemctl start');
+  for (const old of [21, 22]) {
+    const state = () => site.on(old, 'systemctl is-active || echo exited');
+    await expect.poll(state, { timeout: 90_000 }).toContain('exited');
+  }
+  await site.on(3, 'systemctl start');
 }
 
 /** The workers have finished their jobs, which replaces the wait for the old locks' expiry. */

@@ -5,6 +5,7 @@ import { exitCodes, lostMajorityAdvice, writeError } from '../exit-codes.ts';
 import {
   type Change,
   extraSettings,
+  findMissingNode,
   memberChanges,
   nodeDifferences,
   userChanges,
@@ -27,7 +28,7 @@ const roundMs = 500;
 interface Round {
   readonly differences: readonly string[];
   /** `stuck` if waiting can't remove the differences. */
-  readonly progress: 'changed' | 'waiting' | 'stuck';
+  readonly progress: 'changed' | 'waiting' | 'stuck' | 'previewed';
 }
 
 /** @returns the exit code */
@@ -35,11 +36,16 @@ export async function applyFolder(folder: string, flags: ApplyFlags): Promise<nu
   const { wait: waitMs = waitMsDefault } = flags;
   const application = new Application(
     folder,
-    await withDraft(folder, (draft) => readTarget(draft, flags)),
+    await withDraft(folder, (draft) => readTarget(draft, flags), flags),
     flags,
   );
   for (let endMs = performance.now() + waitMs; ; await sleep(roundMs)) {
     const { differences, progress } = await application.runRound();
+    if (progress === 'previewed') {
+      const lines = [...new Set(differences), ...application.warnings];
+      process.stdout.write(`${lines.join('\n') || 'nothing would change'}\n`);
+      return exitCodes.done;
+    }
     if (progress === 'changed') endMs = performance.now() + waitMs;
     else if (differences.length === 0) break;
     else if (progress === 'stuck' || performance.now() >= endMs) {
@@ -71,7 +77,7 @@ class Application {
 
   async runRound(): Promise<Round> {
     const target = this.#target;
-    const { addresses, overwrite } = this.#flags;
+    const { addresses, dryRun, overwrite } = this.#flags;
     const views = await survey(target);
     const reports = views.filter((view) => view.kind === 'report');
     refuseSeveralClusters(reports);
@@ -83,8 +89,15 @@ class Application {
     this.warnings = reports.flatMap((report) => extraSettings(target, report));
     const ofUsers = userChanges(target, node.users);
     const ofMembers = memberChanges(target, node.status);
-    await withDraft(this.#folder, (draft) => recordProgress(draft, target, node));
     const changes = [...ofUsers, ...ofMembers].filter(({ kind }) => !addresses || kind === 'move');
+    const isStuck = !overwrite && changes.some(({ isForeign }) => isForeign);
+    if (dryRun) {
+      const planned = changes.map(({ summary, isForeign }) =>
+        isForeign && !overwrite ? `can't ${summary}: ${foreignAdvice}` : `would ${summary}`,
+      );
+      return { differences: [...planned, ...others], progress: isStuck ? 'stuck' : 'previewed' };
+    }
+    await withDraft(this.#folder, (draft) => recordProgress(draft, target, node));
     const differences: string[] = [];
     const madeCount = this.#made.size;
     for (const change of changes) {
@@ -93,26 +106,18 @@ class Application {
       if (obstacle !== undefined) differences.push(`can't ${change.summary}: ${obstacle}`);
     }
     if (this.#made.size > madeCount) return { differences, progress: 'changed' };
-    const isStuck = !overwrite && changes.some(({ isForeign }) => isForeign);
     return { differences: [...differences, ...others], progress: isStuck ? 'stuck' : 'waiting' };
   }
 
   #findObstacle(
-    { kind, summary, subject, isForeign }: Change,
+    change: Change,
     ofMembers: readonly Change[],
     reports: readonly NodeReport[],
   ): string | undefined {
-    if (isForeign && !this.#flags.overwrite) return foreignAdvice;
-    if (this.#made.has(summary)) return 'the change has not lasted';
-    const isRunning = reports.some(({ status }) => status.node === subject);
-    if ((kind === 'add' || kind === 'promote') && !isRunning)
-      return "that node isn't ready to join";
-    const isComplete =
-      reports.length === this.#target.members.length &&
-      ofMembers.every((each) => each.kind === 'remove');
-    return kind === 'remove' && !isComplete
-      ? 'all remaining nodes must be running voters first'
-      : undefined;
+    if (change.isForeign && !this.#flags.overwrite) return foreignAdvice;
+    if (this.#made.has(change.summary)) return 'the change has not lasted';
+    const running = reports.map(({ status }) => status.node);
+    return findMissingNode(change, { ofMembers, running, count: this.#target.members.length });
   }
 
   /** @returns the error, if the change fails */

@@ -127,6 +127,25 @@ export function memberChanges(
   return changes;
 }
 
+interface Membership {
+  readonly ofMembers: readonly Change[];
+  /** The IDs of the folder's nodes that have replied, out of `count`. */
+  readonly running: readonly string[];
+  readonly count: number;
+}
+
+/** Returns the reason why a change has to wait for a node. */
+export function findMissingNode(
+  { kind, subject }: Change,
+  { ofMembers, running, count }: Membership,
+): string | undefined {
+  if ((kind === 'add' || kind === 'promote') && !running.includes(subject))
+    return "that node isn't ready to join";
+  const isComplete = running.length === count && ofMembers.every((each) => each.kind === 'remove');
+  if (kind === 'remove' && !isComplete) return 'all remaining nodes must be running voters first';
+  return undefined;
+}
+
 /** Names the values that may come from CONFIG SET, but also from a node's own variables. */
 export function extraSettings(target: Target, { member, settings }: NodeReport): readonly string[] {
   return chosenSettings

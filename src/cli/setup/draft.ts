@@ -78,12 +78,13 @@ export class Draft {
 export async function withDraft<Result>(
   folder: string,
   change: (draft: Draft) => Result | Promise<Result>,
+  { dryRun = false } = {},
 ): Promise<Result> {
   let draft: Draft | undefined;
   try {
     draft = new Draft(folder);
     const result = await change(draft);
-    draft.save();
+    if (!dryRun) draft.save();
     return result;
   } catch (failure) {
     if (failure instanceof FencepostError || systemCode(failure) === undefined) throw failure;

@@ -6,6 +6,7 @@ import { nameInInstaller, packageFolder } from './archives.ts';
 import { type Draft, refusal } from './draft.ts';
 import { readHistory } from './history.ts';
 import { type Member, withPort } from './members.ts';
+import { addRevision } from './revisions.ts';
 import { shellWord } from './settings.ts';
 
 /* The folders `node-1`, `node-2` and so on. They contain only copies, so each run replaces them. */
@@ -27,6 +28,11 @@ export function writeInstallers(draft: Draft, installation: Installation): void 
     }
   }
   const installer = readScript('install.sh');
+  const check = fs.readFileSync(join(packageFolder, 'dist/cli/setup/machine-check.js'));
+  const revisions = addRevision(draft, [
+    ...files.values(),
+    ...archives.map((it) => draft.read(it)),
+  ]);
   const httpOf = ({ host }: Member) => withPort(host, httpPort);
   for (const member of members) {
     const folder = folderOf(member);
@@ -45,6 +51,8 @@ export function writeInstallers(draft: Draft, installation: Installation): void 
     for (const [name, content] of files) draft.write(`${folder}/${name}`, content);
     for (const name of archives)
       draft.write(`${folder}/${nameInInstaller(name)}`, draft.read(name));
+    draft.write(`${folder}/revisions`, revisions);
+    draft.write(`${folder}/check.mjs`, check);
     // The installer comes last, so that an incomplete folder has none.
     draft.write(`${folder}/install.sh`, installer);
   }

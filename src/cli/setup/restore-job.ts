@@ -1,3 +1,4 @@
+import { randomUUID } from 'node:crypto';
 import fs from 'node:fs';
 import { resolve } from 'node:path';
 import { describeUsers } from '../../commands/users/users.ts';
@@ -10,19 +11,26 @@ import { describeSuggestion, formatSeconds } from '../operate/lease-wait.ts';
 import { userChanges } from './differences.ts';
 import { type Draft, refusal } from './draft.ts';
 import { folderOf, readScript } from './installers.ts';
-import { type Member, withPort } from './members.ts';
+import type { Member } from './members.ts';
+import {
+  addReplaced,
+  askClusters,
+  jobFolder,
+  type Plan,
+  planFile,
+  replacesFile,
+} from './restore-checks.ts';
 import { findName, shellWord } from './settings.ts';
 import type { SetupFlags } from './setup-command.ts';
 import { currentUsers, findUsers } from './users.ts';
 
 /* `cluster setup --restore` prepares a restore, which `deploy/restore.sh` then performs. */
 
-const jobFolder = 'restore-job';
-
 export const restoreCommand = `sh ${jobFolder}/restore.sh`;
 
 export interface RestoreJob {
   readonly backup: Buffer;
+  readonly origin: Plan['backup'];
   readonly wait: string;
   readonly tokensAbove: string;
   /** Describes the backup and the wait. */
@@ -61,8 +69,9 @@ export async function findRestoreJob(
     .slice(1)
     .reduce((sum, { committed }) => sum + countKeys(committed), 0);
   const time = new Date(saved.savedAtMs).toISOString();
+  const description = `The backup is from cluster ${saved.clusterId} at ${time}. Keys: ${keyCount}.`;
   const report = [
-    `The backup is from cluster ${saved.clusterId} at ${time}. Keys: ${keyCount}.`,
+    description,
     'The restore stops all nodes, and discards every later change, even if the cluster is healthy.',
     `It waits ${formatSeconds(seconds)} for the locks that the backup lacks. ` +
       "The backup's own locks then continue with their remaining time, and new tokens.",
@@ -74,6 +83,7 @@ export async function findRestoreJob(
   ];
   return {
     backup: fs.readFileSync(file),
+    origin: { cluster: saved.clusterId, description },
     wait: formatSeconds(seconds),
     tokensAbove: floor ?? '',
     report,
@@ -119,11 +129,11 @@ interface Machines {
 }
 
 /** Adds to the installers' folders, which the draft must already have. */
-export function writeRestoreJob(
+export async function writeRestoreJob(
   draft: Draft,
-  { backup, wait, tokensAbove }: RestoreJob,
+  { backup, origin, wait, tokensAbove }: RestoreJob,
   { members, lostHosts, config }: Machines,
-): void {
+): Promise<void> {
   for (const member of members) {
     const folder = folderOf(member);
     draft.write(`${folder}/restore-node.sh`, readScript('restore-node.sh'));
@@ -136,7 +146,14 @@ export function writeRestoreJob(
     );
   }
   const nodes = members.map(({ id, host }) => `${id}=${host}`).join(' ');
-  const former = lostHosts.map((host) => withPort(host, config.number('http-port'))).join(' ');
-  draft.write(`${jobFolder}/plan.env`, `nodes=${shellWord(nodes)}\nformer=${shellWord(former)}\n`);
+  const { working, predecessors } = await askClusters(draft);
+  const ports = [config.number('tls-port'), config.number('port')].filter((port) => port !== 0);
+  const lost = lostHosts.flatMap((host) => ports.map((port) => ({ host, port })));
+  const plan: Plan = { backup: origin, working: [...working.keys()], members: [...members], lost };
+  draft.write(planFile, `${JSON.stringify(plan, null, 2)}\n`);
+  // An unfinished job may have emptied the nodes, and then only its list names their cluster.
+  if (draft.has(`${jobFolder}/restored`)) draft.write(replacesFile, '');
+  addReplaced(draft, predecessors);
+  draft.write(`${jobFolder}/plan.env`, `nodes=${shellWord(nodes)}\njob=${randomUUID()}\n`);
   draft.write(`${jobFolder}/restore.sh`, readScript('restore.sh'));
 }

@@ -1,3 +1,4 @@
+import fs from 'node:fs';
 import { encodeText } from '../../base/lossless-text.ts';
 import { decodeSavedText } from '../../base/saved-text.ts';
 import { Config, readSettings } from '../../config/config.ts';
@@ -6,10 +7,11 @@ import { readSecretFile } from '../../config/secret-files.ts';
 import { writeError } from '../exit-codes.ts';
 import { type Draft, refusal } from './draft.ts';
 import { type Member, peersOf, withPort } from './members.ts';
+import { shortHash } from './revisions.ts';
 
 /*
  * The settings of the nodes, of the command and of Prometheus. Once these files exist, only their
- * lists of addresses are updated.
+ * lists of addresses and the folder's path are updated.
  */
 
 export const configFile = 'fencepost/fencepost.conf';
@@ -75,12 +77,12 @@ export function writeClientSettings(
 ): void {
   const addresses = (port: number) => members.map(({ host }) => withPort(host, port));
   const nodes = addresses(config.number('tls-port') || config.number('port')).join(',');
-  draft.create('cluster.env', () => firstVariables(draft.folder));
+  draft.create('cluster.env', () => firstVariables);
   const variable = /^([ \t]*(?:export\s+)?FENCEPOST_NODES=)("[^"]*"|'[^']*'|[^\s;]*)/m;
   replaceList(draft, 'cluster.env', variable, shellWord(nodes));
   // A shell would take a byte order mark or a carriage return for part of a word.
   const { lines } = decodeSavedText(draft.read('cluster.env'), 'cluster.env');
-  draft.write('cluster.env', encodeText(lines.join('\n')));
+  draft.write('cluster.env', encodeText(withFolder(draft, lines.join('\n'))));
   const targets = addresses(config.number('http-port')).map((address) => `'${address}'`);
   draft.create('prometheus-job.yml', () => firstJob);
   replaceList(draft, 'prometheus-job.yml', /^([ -]*targets: *)\[.*?\]/m, `[${targets.join(', ')}]`);
@@ -88,6 +90,26 @@ export function writeClientSettings(
 
 export function shellWord(text: string): string {
   return /^[\w.,:/-]+$/.test(text) ? text : `'${text.replaceAll("'", "'\\''")}'`;
+}
+
+/**
+ * Makes `cluster.env` work at any path. A shell doesn't tell a file where it is, so the file looks
+ * for its own tag in the current folder. From elsewhere, as in a cron job, it uses the saved path.
+ */
+function withFolder(draft: Draft, text: string): string {
+  const header = `export fencepost_folder=${shellWord(draft.folder)}
+! grep -qs ${shortHash(draft.folder)} cluster.env || export fencepost_folder="$PWD" # if moved
+`;
+  // 0.7.0 wrote absolute paths. One that the operator has pointed elsewhere stays.
+  const path = /^(export \w+=)'?(\/.*)\/(ca\.crt|admin\.password|fencepost\/password)'?[ \t]*$/gm;
+  const rest = text
+    .replace(/^.*export fencepost_folder=.*\n?/gm, '')
+    .replace(path, (line, start: string, quoted: string, name: string) => {
+      const old = quoted.replaceAll("'\\''", "'");
+      const wasFolder = fs.existsSync(`${old}/${configFile}`) || !fs.existsSync(`${old}/${name}`);
+      return wasFolder && draft.has(name) ? `${start}"$fencepost_folder/${name}"` : line;
+    });
+  return header + rest;
 }
 
 /** @param pattern matches the list, and has the text before it as its first group */
@@ -125,13 +147,11 @@ tls-key-file /etc/fencepost/node.key
 tls-ca-cert-file /etc/fencepost/ca.crt
 `;
 
-function firstVariables(folder: string): string {
-  return `export FENCEPOST_NODES=
-export FENCEPOST_CACERT=${shellWord(`${folder}/ca.crt`)}
+const firstVariables = `export FENCEPOST_NODES=
+export FENCEPOST_CACERT="$fencepost_folder/ca.crt"
 export FENCEPOST_USER=admin
-export FENCEPOST_REQUIREPASS_FILE=${shellWord(`${folder}/admin.password`)}
+export FENCEPOST_REQUIREPASS_FILE="$fencepost_folder/admin.password"
 `;
-}
 
 const firstJob = `scrape_configs:
   - job_name: fencepost

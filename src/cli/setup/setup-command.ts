@@ -1,4 +1,4 @@
-import type { Command } from 'commander';
+import { type Command, Option } from 'commander';
 import { parseDuration } from '../duration.ts';
 
 export interface SetupFlags {
@@ -6,6 +6,8 @@ export interface SetupFlags {
   readonly prefix?: string;
   readonly renew?: boolean;
   readonly restore?: string;
+  /** Only `deploy/restore.sh` passes this. */
+  readonly restoreCheck?: 'lost' | 'data';
   readonly tokensAbove?: string;
   /** In milliseconds. */
   readonly wait?: number;
@@ -13,6 +15,7 @@ export interface SetupFlags {
 
 export interface ApplyFlags {
   readonly addresses?: boolean;
+  readonly dryRun?: boolean;
   readonly overwrite?: boolean;
   /** In milliseconds. */
   readonly wait?: number;
@@ -42,6 +45,7 @@ export function addSetup(cluster: Command, exit: (code: number) => void): void {
       parseDuration,
     )
     .option('--tokens-above <token>', 'with --restore, start the tokens above this number')
+    .addOption(new Option('--restore-check <name>').choices(['lost', 'data']).hideHelp())
     .action(async (addresses: readonly string[], flags: SetupFlags) => {
       const { setUp } = await import('./setup.ts');
       process.stdout.write(await setUp(process.cwd(), addresses, flags));
@@ -52,6 +56,7 @@ export function addSetup(cluster: Command, exit: (code: number) => void): void {
       "Apply the current folder's users and nodes, and check that the cluster matches it.",
     )
     .option('--addresses', 'only tell a working cluster the new addresses of its nodes')
+    .option('--dry-run', 'show the changes and the other differences, but change nothing')
     .option('--overwrite', "also undo changes of users and nodes that this folder hasn't made")
     .option(
       '--wait <duration>',

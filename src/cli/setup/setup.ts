@@ -5,6 +5,7 @@ import { type Draft, withDraft } from './draft.ts';
 import { addToHistory, formerMembers, hasHistory, readHistory } from './history.ts';
 import { folderOf, installCommands, writeInstallers } from './installers.ts';
 import { chooseMembers, type Member, membersOf, parseHost, peersOf } from './members.ts';
+import { checkRestoreJob } from './restore-checks.ts';
 import {
   findRestoreJob,
   removeRestoreJob,
@@ -27,7 +28,7 @@ import {
 } from './users.ts';
 
 /**
- * `fencepost cluster setup`: writes or updates the files of a cluster, and contacts no machine. The
+ * `fencepost cluster setup`: writes or updates the files of a cluster, and changes no machine. The
  * files are its only state. They have the names that the guide of 0.5.0 gave them.
  *
  * @returns the text to print
@@ -38,7 +39,11 @@ export async function setUp(
   addresses: readonly string[],
   flags: SetupFlags,
 ): Promise<string> {
-  return await withDraft(folder, (draft) => update(draft, addresses, flags));
+  return await withDraft(folder, async (draft) => {
+    if (flags.restoreCheck === undefined) return await update(draft, addresses, flags);
+    await checkRestoreJob(draft, flags.restoreCheck);
+    return '';
+  });
 }
 
 async function update(
@@ -80,6 +85,7 @@ async function update(
   const former = formerMembers(readHistory(draft), members);
   removeRestoreJob(draft);
   writeClientSettings(draft, members, config);
+  draft.create('.gitignore', () => ignoredFiles);
   const archives = chooseArchives(draft);
   writeInstallers(draft, { members, files, archives, httpPort: config.number('http-port') });
   const report = [
@@ -93,9 +99,26 @@ async function update(
   const lostHosts = [...new Set(former.map(({ host }) => host))].filter(
     (host) => !members.some((each) => each.host === host),
   );
-  writeRestoreJob(draft, job, { members, lostHosts, config });
+  await writeRestoreJob(draft, job, { members, lostHosts, config });
   return [...report, ...job.report, restoreSteps(lostHosts)].join('\n');
 }
+
+const ignoredFiles = `# Secrets. Share and back up these in another way.
+*.key
+*.password
+*.backup
+/history.json
+/fencepost/*
+!/fencepost/fencepost.conf
+!/fencepost/*.crt
+
+# Archives, and copies that "fencepost cluster setup" writes again.
+*.tar.gz
+*.tgz
+/node-*/
+/restore-job/
+/.setup-*/
+`;
 
 function describeMembers(known: readonly Member[], members: readonly Member[]): readonly string[] {
   const lines = members.map(({ id, host }) => {

@@ -34,7 +34,7 @@ export type NodeView = NodeReport | NodeProblem;
 
 class LoginError extends Error {}
 
-const surveyMs = 10_000;
+export const surveyMs = 10_000;
 
 export function survey(target: Target): Promise<readonly NodeView[]> {
   return Promise.all(
@@ -59,12 +59,13 @@ export async function withNode<Result>(
   use: (connection: Connection) => Promise<Result>,
 ): Promise<Result> {
   const tuning = { connectTimeout: 0, disableClientInfo: true };
-  const connection = new Connection(withPort(member.host, port), { tls: logins[0]?.tls }, tuning);
-  const timer = closeAfter(connection, timeoutMs);
-  try {
-    await connection.open();
-    let rejection = '';
-    for (const login of logins) {
+  let rejection = '';
+  for (const login of logins) {
+    // A node that may not know a password yet closes the connection.
+    const connection = new Connection(withPort(member.host, port), { tls: login.tls }, tuning);
+    const timer = closeAfter(connection, timeoutMs);
+    try {
+      await connection.open();
       try {
         for (const words of loginCommands(login)) await connection.sendVerbatim(words, () => {});
       } catch (failure) {
@@ -73,12 +74,12 @@ export async function withNode<Result>(
         continue;
       }
       return await use(connection);
+    } finally {
+      clearTimeout(timer);
+      connection.close();
     }
-    throw new LoginError(`${rejection.replace(/\.$/, '')}. ${loginAdvice}`);
-  } finally {
-    clearTimeout(timer);
-    connection.close();
   }
+  throw new LoginError(`${rejection.replace(/\.$/, '')}. ${loginAdvice}`);
 }
 
 const loginAdvice =

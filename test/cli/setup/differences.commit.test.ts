@@ -1,6 +1,7 @@
 import { expect, test } from 'vitest';
 import {
   type Change,
+  findMissingNode,
   memberChanges,
   remainingUsers,
   userChanges,
@@ -60,4 +61,19 @@ test("a user's old version explains nothing once the cluster has had the new one
   const history = remainingUsers(first, userChanges(first, ['user a #1', 'user b on']));
   const changes = userChanges({ ...first, history } as Target, before);
   expect(shown(changes)).toBe('SETUSER a reset #2, foreign SETUSER b reset on');
+});
+
+test.for([
+  ['remove', 'remove', '1 2 3', false],
+  ['remove', 'promote remove', '1 2 3', true],
+  ['remove', 'add remove', '1 2 3', true],
+  ['remove', 'remove', '1 2', true],
+  ['add', 'add', '1 2', true],
+  ['promote', 'promote', '1 2', true],
+  ['promote', 'promote', '1 3', false],
+  ['move', 'move', '1 2', false],
+] as const)('%s among "%s", with nodes %s of three, waits: %s', ([kind, all, ids, waits]) => {
+  const change = (kind: string) => ({ kind, subject: kind === 'remove' ? '4' : '3' }) as Change;
+  const membership = { ofMembers: all.split(' ').map(change), running: ids.split(' '), count: 3 };
+  expect(findMissingNode(change(kind), membership) !== undefined).toBe(waits);
 });

@@ -92,7 +92,7 @@ test('a new address changes only the lists and the certificate, and keeps edits'
   expect(await setUp(folder, [], {})).toContain(report.slice(report.indexOf('Install')));
   before.set('cluster.env', before.get('cluster.env')?.replaceAll('\r', '') ?? '');
   for (const [name, text] of contents()) {
-    if (/node.crt$|^node-|^history/.test(name)) continue;
+    if (/node.crt$|^node-|^history|^revisions/.test(name)) continue;
     expect(text, name).toBe(before.get(name)?.replace('10.0.0.2', '10.0.0.9'));
   }
   expect(read('node-3/fencepost/fencepost.conf')).toBe(read('fencepost/fencepost.conf'));

@@ -1,0 +1,145 @@
+import { lookup } from 'node:dns/promises';
+import { once } from 'node:events';
+import fs from 'node:fs';
+import { Socket } from 'node:net';
+import { join } from 'node:path';
+import { createInterface } from 'node:readline';
+import { z } from 'zod';
+import { messageOf } from '../../base/errors.ts';
+import { publicClusterId } from '../../cluster/cluster-identity.ts';
+import { type IdentityRecord, readIdentity } from '../../store/identity.ts';
+import { nodeDisk, systemCode } from '../../store/platform.ts';
+import { writeError } from '../exit-codes.ts';
+import { type Draft, refusal } from './draft.ts';
+import { survey, surveyMs, withNode } from './survey.ts';
+import { readTarget } from './target.ts';
+
+/* The decisions of `deploy/restore.sh`, which calls `cluster setup --restore-check`. */
+
+export const jobFolder = 'restore-job';
+export const planFile = `${jobFolder}/plan.json`;
+/** The value for `fencepost restore --replaces`. */
+export const replacesFile = `${jobFolder}/replaces`;
+
+const planSchema = z.object({
+  backup: z.object({ cluster: z.string(), description: z.string() }),
+  /** The clusters that were working when the job was written. */
+  working: z.array(z.string()),
+  members: z.array(z.object({ id: z.number(), host: z.string() })),
+  /** The client ports of the machines that the cluster no longer uses. */
+  lost: z.array(z.object({ host: z.string(), port: z.number() })),
+});
+
+export type Plan = z.infer<typeof planSchema>;
+
+/** @throws FencepostError if the restore must not continue */
+export async function checkRestoreJob(draft: Draft, check: 'lost' | 'data'): Promise<void> {
+  let plan: Plan;
+  try {
+    plan = planSchema.parse(JSON.parse(String(draft.read(planFile))));
+  } catch {
+    throw refusal(`${planFile} is missing or damaged; repeat "fencepost cluster setup --restore"`);
+  }
+  await (check === 'lost' ? Promise.all(plan.lost.map(checkLostMachine)) : checkData(draft, plan));
+}
+
+interface Clusters {
+  /** The number of keys in database 0, by the ID of each cluster that is working. */
+  readonly working: ReadonlyMap<string, unknown>;
+  readonly predecessors: readonly string[];
+}
+
+export async function askClusters(draft: Draft): Promise<Clusters> {
+  const working = new Map<string, unknown>();
+  const predecessors: string[] = [];
+  try {
+    const target = readTarget(draft, {});
+    for (const view of await survey(target)) {
+      if (view.kind !== 'report') continue;
+      const { member, status, users } = view;
+      //PRED
+      if (users === undefined || working.has(status.cluster)) continue;
+      // A node may still name a leader that it has just lost, but a read needs a majority.
+      await withNode(target, { member, timeoutMs: surveyMs }, async (connection) =>
+        working.set(status.cluster, await connection.send(['DBSIZE'])),
+      ).catch(() => undefined);
+    }
+  } catch (failure) {
+    // A restore itself needs no login.
+    writeError(`warning: can't ask whether the cluster is working: ${messageOf(failure)}`);
+  }
+  return { working, predecessors };
+}
+
+export function addReplaced(draft: Draft, added: readonly string[]): void {
+  const known = draft.has(replacesFile) ? String(draft.read(replacesFile)).split(',') : [];
+  draft.write(replacesFile, [...new Set([...known, ...added])].filter(Boolean).join());
+}
+
+const probeMs = 3_000;
+const isGone = /^(ABORT_ERR|ECONNREFUSED|EHOSTDOWN|E(HOST|NET)UNREACH|ENOTFOUND|ETIMEDOUT)$/;
+
+/** Needs no reply, because a node that is frozen or rejects the login could still grant locks. */
+async function checkLostMachine({ host, port }: Plan['lost'][number]): Promise<void> {
+  const socket = new Socket();
+  try {
+    // Otherwise a name server that is down would look like a silent machine.
+    await lookup(host);
+    await once(socket.connect(port, host), 'connect', { signal: AbortSignal.timeout(probeMs) });
+  } catch (failure) {
+    if (isGone.test(systemCode(failure) ?? '')) return;
+    const advice = `Fix that, or if the machine is off, remove it from "lost" in ${planFile}`;
+    throw refusal(`can't look for an old node at ${host}: ${messageOf(failure)}. ${advice}.`);
+  } finally {
+    socket.destroy();
+  }
+  const advice = 'Run "sudo systemctl disable --now fencepost" on that machine';
+  throw refusal(`an old node is still running at ${host}, on port ${port}. ${advice}.`);
+}
+
+async function checkData(draft: Draft, plan: Plan): Promise<void> {
+  const { working } = await askClusters(draft);
+  const recovered = [...working.keys()].find((cluster) => !plan.working.includes(cluster));
+  if (recovered !== undefined) {
+    throw refusal(
+      `this restore is outdated: cluster ${recovered} is working, but wasn't when the restore was ` +
+        'prepared. To replace its data anyway, repeat "fencepost cluster setup --restore".',
+    );
+  }
+  const unrelated = plan.members.flatMap(({ id, host }) => {
+    const identity = findIdentity(draft, id);
+    if (identity === undefined) return [];
+    const cluster = publicClusterId(identity.clusterId);
+    const addresses = [identity.peerAddress, ...identity.peers.values()].filter(Boolean);
+    addReplaced(
+      draft,
+      addresses.map((address) => `${cluster}@${address}`),
+    );
+    const keys = working.get(cluster);
+    const state = keys === undefined ? '' : `, which is working. Keys in database 0: ${keys}`;
+    return cluster === plan.backup.cluster
+      ? []
+      : `Node ${id} at ${host} has cluster ${cluster}${state}.`;
+  });
+  if (unrelated.length === 0) return;
+  writeError('warning: the backup is from another cluster, or from before an earlier restore');
+  process.stderr.write(`${[plan.backup.description, ...unrelated].join('\n')}\n`);
+  if (!process.stdin.isTTY || !process.stderr.isTTY) return;
+  process.stderr.write('Type "replace" to replace the nodes\' data, or anything else to cancel: ');
+  const { value = '' } = await createInterface(process.stdin)[Symbol.asyncIterator]().next();
+  if (value.trim() !== 'replace') throw refusal('the restore is cancelled');
+}
+
+/** The script has fetched each machine's identity file, so a stopped node counts too. */
+function findIdentity(draft: Draft, id: number): IdentityRecord | undefined {
+  const [, encoded] = /^identity (\S+)/m.exec(String(draft.read(`${jobFolder}/${id}.state`))) ?? [];
+  if (encoded === undefined) return undefined;
+  const path = join(draft.scratch, 'identity');
+  fs.writeFileSync(path, encoded, 'base64');
+  try {
+    return readIdentity(nodeDisk, path)?.record;
+  } catch {
+    writeError(`warning: the data of node ${id} is unreadable, so it may be another cluster's`);
+    return undefined;
+  }
+}
