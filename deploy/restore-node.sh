@@ -79,7 +79,7 @@ restore_to() {
   program=/opt/fencepost/bin/fencepost
   # The npm archive has no launcher.
   [ -e $program ] || program="/usr/bin/node $program.js"
-  $program restore restore.backup --node-id "$id" \
+  $program restore restore.backup --node-id "$id" --replaces="$(cat replaces)" \
     --config /etc/fencepost/fencepost.conf ${aclfile:+--aclfile "$aclfile"} \
     ${tokens_above:+--tokens-above "$tokens_above"} --data "$@"
 }

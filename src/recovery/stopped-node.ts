@@ -72,3 +72,19 @@ export async function* backUpStopped(folder: string): AsyncGenerator<Buffer> {
     await close();
   }
 }
+
+export interface StoredCluster {
+  /** The public ID. */
+  readonly cluster: string;
+  /** Each is `CLUSTER@HOST:PORT`, as in `restore --replaces`. */
+  readonly nodes: readonly string[];
+}
+
+/** Reads only the folder's identity file. */
+export function findStoredCluster(folder: string): StoredCluster | undefined {
+  const identity = Store.findIdentity(folder);
+  if (identity === undefined) return undefined;
+  const cluster = publicClusterId(identity.clusterId);
+  const addresses = [identity.peerAddress, ...identity.peers.values()].filter(Boolean);
+  return { cluster, nodes: addresses.map((address) => `${cluster}@${address}`) };
+}

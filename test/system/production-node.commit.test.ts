@@ -79,6 +79,8 @@ describe.skipIf(process.platform !== 'linux')('an installed node', { timeout: 40
     expect(await site.paste(`${restore} 2>&1`)).not.toContain('another cluster');
     await untilOk();
     expect(await call('GET n')).toContain('10');
+    const status = await call('FENCEPOST STATUS');
+    expect(new Set(status.match(/\w{32}@/g)).size).toBe(2);
   });
 
   test('has the files from which a lost folder is rebuilt', nightly, async () => {

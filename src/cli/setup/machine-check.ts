@@ -85,9 +85,9 @@ function findUnseenRevision(): string | undefined {
   if (given['new-program']) changes.push(`replace the program with its ${given['new-program']}`);
   if (changes.length === 0) return undefined;
   return [
-    "the workstation's folder hasn't seen what is installed here, so it may be an old copy. It would:",
+    "your folder hasn't seen what is installed here, so it may be an old copy. It would:",
     ...changes.map((change) => `  ${change}`),
-    'Nothing has changed. Use the newest folder, or copy the changes that you want to keep into',
+    'This node is unchanged. Use the newest folder, or copy the changes that you want to keep into',
     `yours, run "echo ${revision} >> revisions" there, and repeat "fencepost cluster setup".`,
   ].join('\n');
 }

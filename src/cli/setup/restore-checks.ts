@@ -6,9 +6,8 @@ import { join } from 'node:path';
 import { createInterface } from 'node:readline';
 import { z } from 'zod';
 import { messageOf } from '../../base/errors.ts';
-import { publicClusterId } from '../../cluster/cluster-identity.ts';
-import { type IdentityRecord, readIdentity } from '../../store/identity.ts';
-import { nodeDisk, systemCode } from '../../store/platform.ts';
+import { findStoredCluster, type StoredCluster } from '../../recovery/stopped-node.ts';
+import { systemCode } from '../../store/platform.ts';
 import { writeError } from '../exit-codes.ts';
 import { type Draft, refusal } from './draft.ts';
 import { survey, surveyMs, withNode } from './survey.ts';
@@ -57,7 +56,7 @@ export async function askClusters(draft: Draft): Promise<Clusters> {
     for (const view of await survey(target)) {
       if (view.kind !== 'report') continue;
       const { member, status, users } = view;
-      //PRED
+      predecessors.push(...(status.predecessors ?? []));
       if (users === undefined || working.has(status.cluster)) continue;
       // A node may still name a leader that it has just lost, but a read needs a majority.
       await withNode(target, { member, timeoutMs: surveyMs }, async (connection) =>
@@ -102,19 +101,15 @@ async function checkData(draft: Draft, plan: Plan): Promise<void> {
   const recovered = [...working.keys()].find((cluster) => !plan.working.includes(cluster));
   if (recovered !== undefined) {
     throw refusal(
-      `this restore is outdated: cluster ${recovered} is working, but wasn't when the restore was ` +
-        'prepared. To replace its data anyway, repeat "fencepost cluster setup --restore".',
+      `this restore is outdated: cluster ${recovered} is working, but wasn't when you ` +
+        'ran setup. To replace its data anyway, repeat "fencepost cluster setup --restore".',
     );
   }
   const unrelated = plan.members.flatMap(({ id, host }) => {
-    const identity = findIdentity(draft, id);
-    if (identity === undefined) return [];
-    const cluster = publicClusterId(identity.clusterId);
-    const addresses = [identity.peerAddress, ...identity.peers.values()].filter(Boolean);
-    addReplaced(
-      draft,
-      addresses.map((address) => `${cluster}@${address}`),
-    );
+    const stored = findCluster(draft, id);
+    if (stored === undefined) return [];
+    const { cluster, nodes } = stored;
+    addReplaced(draft, nodes);
     const keys = working.get(cluster);
     const state = keys === undefined ? '' : `, which is working. Keys in database 0: ${keys}`;
     return cluster === plan.backup.cluster
@@ -131,13 +126,12 @@ async function checkData(draft: Draft, plan: Plan): Promise<void> {
 }
 
 /** The script has fetched each machine's identity file, so a stopped node counts too. */
-function findIdentity(draft: Draft, id: number): IdentityRecord | undefined {
+function findCluster(draft: Draft, id: number): StoredCluster | undefined {
   const [, encoded] = /^identity (\S+)/m.exec(String(draft.read(`${jobFolder}/${id}.state`))) ?? [];
   if (encoded === undefined) return undefined;
-  const path = join(draft.scratch, 'identity');
-  fs.writeFileSync(path, encoded, 'base64');
+  fs.writeFileSync(join(draft.scratch, 'identity'), encoded, 'base64');
   try {
-    return readIdentity(nodeDisk, path)?.record;
+    return findStoredCluster(draft.scratch);
   } catch {
     writeError(`warning: the data of node ${id} is unreadable, so it may be another cluster's`);
     return undefined;

@@ -69,9 +69,9 @@ export async function findRestoreJob(
     .slice(1)
     .reduce((sum, { committed }) => sum + countKeys(committed), 0);
   const time = new Date(saved.savedAtMs).toISOString();
-  const description = `The backup is from cluster ${saved.clusterId} at ${time}. Keys: ${keyCount}.`;
+  const text = `The backup is from cluster ${saved.clusterId} at ${time}. Keys: ${keyCount}.`;
   const report = [
-    description,
+    text,
     'The restore stops all nodes, and discards every later change, even if the cluster is healthy.',
     `It waits ${formatSeconds(seconds)} for the locks that the backup lacks. ` +
       "The backup's own locks then continue with their remaining time, and new tokens.",
@@ -83,7 +83,7 @@ export async function findRestoreJob(
   ];
   return {
     backup: fs.readFileSync(file),
-    origin: { cluster: saved.clusterId, description },
+    origin: { cluster: saved.clusterId, description: text },
     wait: formatSeconds(seconds),
     tokensAbove: floor ?? '',
     report,

@@ -67,7 +67,7 @@ test('git takes no secret and no archive', () => {
   );
 });
 
-test("a restore stops at an old node that doesn't reply, and if it can't look for one", async () => {
+test("a restore stops at a silent old node, and if it can't look for one", async () => {
   const server = createServer().listen(0, '127.0.0.1');
   await once(server, 'listening');
   const lost = [{ host: '127.0.0.1', port: (server.address() as AddressInfo).port }];
