@@ -101,7 +101,8 @@ function withFolder(draft: Draft, text: string): string {
 ! grep -qs ${shortHash(draft.folder)} cluster.env || export fencepost_folder="$PWD" # if moved
 `;
   // 0.7.0 wrote absolute paths. One that the operator has pointed elsewhere stays.
-  const path = /^(export \w+=)'?(\/.*)\/(ca\.crt|admin\.password|fencepost\/password)'?[ \t]*$/gm;
+  const path =
+    /^(export \w+=)['"]?(\/.*)\/(ca\.crt|admin\.password|fencepost\/password)['"]?[ \t]*$/gm;
   const rest = text
     .replace(/^.*export fencepost_folder=.*\n?/gm, '')
     .replace(path, (line, start: string, quoted: string, name: string) => {

@@ -51,7 +51,7 @@ test('cluster.env names its own folder, also in a copy, and from another folder'
 
 test("the cluster.env of 0.7.0 follows its folder, but keeps the operator's paths", async () => {
   const own = `export FENCEPOST_REQUIREPASS_FILE='${root.replace("'", "'\\''")}/admin.password'\n`;
-  const text = `export FENCEPOST_NODES=\nexport FENCEPOST_CACERT=/moved/away/ca.crt\n${own}`;
+  const text = `export FENCEPOST_NODES=\nexport FENCEPOST_CACERT="/moved/away/ca.crt"\n${own}`;
   fs.writeFileSync(join(root, 'a/cluster.env'), text);
   sh('touch admin.password');
   await setup('a');
