@@ -37,7 +37,9 @@ export class Fleet {
         const program = start();
         this.#running.set(program, start);
         const problem = await program.findProblem(this.#witness);
-        if (problem !== undefined) problems.push(`${program.name} at its start: ${problem}`);
+        if (problem === undefined) continue;
+        problems.push(`${program.name} at its start: ${problem}`);
+        console.log(problems.at(-1));
       }
     });
     await Promise.all(lanes);

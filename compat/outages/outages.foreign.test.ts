@@ -85,7 +85,7 @@ describe.skipIf(lacks('redis')).concurrent('programs on Redis', () => {
     expect(await fleet.add(starters)).toEqual([]);
     const gaveUp: string[] = [];
     for (const fault of ['restart', 'dropRequests'] as const) {
-      await redis[fault]();
+      await redis[fault](excused.length);
       const verdict = await fleet.judge();
       console.log(`Redis, ${fault}:`, verdict);
       expect.soft(verdict.problems, fault).toEqual([]);

@@ -1,4 +1,4 @@
-import { ok, strictEqual } from 'node:assert';
+import { strictEqual } from 'node:assert';
 import { mkdtemp, rm, writeFile } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
@@ -44,11 +44,14 @@ export class RedisDeployment {
   }
 
   /** Closes the connections while their requests are in flight, as the crash of a node does. */
-  async dropRequests(): Promise<void> {
+  async dropRequests(countMin: number): Promise<void> {
     await this.witness.ask('CLIENT', 'PAUSE', '60000', 'WRITE');
-    // Longer than a worker's rest.
-    await delay(8_000);
-    ok(/blocked_clients:[1-9]/.test(String(await this.witness.ask('INFO', 'clients'))));
+    // A worker rests for this long.
+    await delay(5_000);
+    await eventually('the requests are in flight', 50_000, async () => {
+      const info = String(await this.witness.ask('INFO', 'clients'));
+      return Number(/blocked_clients:(\d+)/.exec(info)?.[1]) >= countMin || undefined;
+    });
     await this.witness.ask('CLIENT', 'KILL', 'TYPE', 'normal');
     await this.witness.ask('CLIENT', 'UNPAUSE');
   }
