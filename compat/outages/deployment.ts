@@ -62,7 +62,7 @@ export class Deployment {
 
   async startSingleNode(): Promise<void> {
     await writeFile(this.#usersFile(), `user ${app.user} ${appRules.join(' ')}\n`, { mode: 0o600 });
-    this.#group.launch(1, this.#ownFlags(1), { ownSession: true });
+    this.#group.launch(1, this.#ownFlags(1));
     await this.#group.untilServing(1);
     if (this.#access === 'a stored user')
       await this.witness.ask('ACL', 'SETUSER', app.user, ...appRules);
@@ -172,8 +172,7 @@ export class Deployment {
     for (const id of ids) {
       const behind = ['--peer-host', peerHost, '--peer-port', String(group.place(id).peerPort)];
       const flags = [...group.foundingFlags(id), ...behind, ...this.#ownFlags(id)];
-      // Dozens of reconnecting workers must not starve the nodes.
-      group.launch(id, flags, { ownSession: true });
+      group.launch(id, flags);
     }
     for (const id of ids) await this.#untilReplying(id);
   }

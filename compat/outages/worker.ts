@@ -44,11 +44,12 @@ export class Worker {
   constructor(setup: Setup, ports: readonly number[], login?: Login) {
     const { command, library, mode } = setup;
     const credentials = login === undefined ? [] : [login.user, login.password];
-    const [program = '', ...args] = [...command, library, mode, ports.join(), ...credentials];
+    const words = [...command, library, mode, ports.join(), ...credentials];
     this.setup = setup;
     this.name = `${library} (${mode})`;
     this.#user = login?.user ?? 'default';
-    this.#process = spawn(program, args);
+    // The workers must not starve this process, which relays the links between the nodes.
+    this.#process = spawn('nice', ['-n', '15', ...words]);
     let log = '';
     this.#process.stderr.on('data', (bytes) => {
       log = `${log}${bytes}`.slice(-1_000);
