@@ -1,7 +1,10 @@
+import { once } from 'node:events';
 import type { Writable } from 'node:stream';
 import { displayText, encodeText, isBinary, quoteText } from '../base/lossless-text.ts';
 
 type Cell = string | number | null | undefined;
+
+type ToRows<Item> = (item: Item) => readonly (readonly Cell[])[];
 
 /** Fields that have another name in JSON, as in Kahuna. */
 const jsonNames: ReadonlyMap<string, string> = new Map([
@@ -34,18 +37,47 @@ export class Output {
   printTable<Item extends object>(
     items: readonly Item[],
     heads: readonly string[],
-    toRows: (item: Item) => readonly (readonly Cell[])[],
+    toRows: ToRows<Item>,
   ): void {
-    if (this.#isJson) return this.print(items);
-    const [head = '', ...lines] = formatTable(heads, items.flatMap(toRows)).trimEnd().split('\n');
-    this.print({}, [this.paint('bold', head), ...lines].join('\n'));
+    for (const chunk of this.#chunksOf(items, heads, toRows)) this.#stream.write(chunk);
+  }
+
+  /** Like `printTable`, but waits for a slow reader. It iterates over the items twice. */
+  async streamTable<Item extends object>(
+    items: Iterable<Item>,
+    heads: readonly string[],
+    toRows: ToRows<Item>,
+  ): Promise<void> {
+    for (const chunk of this.#chunksOf(items, heads, toRows)) {
+      this.#stream.write(chunk);
+      if (this.#stream.writableNeedDrain) await once(this.#stream, 'drain');
+    }
   }
 
   /** Adds a colour if the terminal supports it. */
   paint(style: keyof typeof styles, text: string): string {
     return this.#hasColors ? `\x1b[${styles[style]}m${text}\x1b[0m` : text;
   }
+
+  *#chunksOf<Item extends object>(
+    items: Iterable<Item>,
+    heads: readonly string[],
+    toRows: ToRows<Item>,
+  ): Generator<string> {
+    const widths = this.#isJson ? undefined : widthsOf(items, heads, toRows);
+    let chunk = widths ? `${this.paint('bold', formatRow(heads, widths))}\n` : '';
+    for (const item of items) {
+      const lines = widths ? toRows(item).map((row) => formatRow(row, widths)) : [toJson(item)];
+      for (const line of lines) chunk += `${line}\n`;
+      if (chunk.length < chunkLength) continue;
+      yield chunk;
+      chunk = '';
+    }
+    yield chunk;
+  }
 }
+
+const chunkLength = 16 * 1024;
 
 /**
  * JSON has no bytes, and other parsers replace unpaired surrogates. So a value that isn't UTF-8
@@ -75,15 +107,27 @@ const columnWidthMax = 80;
 
 /** Formats a table with aligned columns. */
 export function formatTable(heads: readonly string[], rows: readonly (readonly Cell[])[]): string {
-  const filled = [heads, ...rows].map((row) => row.map(formatCell));
-  const widths = heads.map((_head, at) =>
-    filled.reduce(
-      (width, row) => Math.max(width, Math.min(row[at]?.length ?? 0, columnWidthMax)),
-      0,
-    ),
-  );
-  const lines = filled.map((row) => row.map((cell, at) => cell.padEnd(widths[at] ?? 0)));
-  return lines.map((cells) => `${cells.join('  ').trimEnd()}\n`).join('');
+  const widths = widthsOf(rows, heads, (row) => [row]);
+  return [heads, ...rows].map((row) => `${formatRow(row, widths)}\n`).join('');
+}
+
+function widthsOf<Item>(
+  items: Iterable<Item>,
+  heads: readonly string[],
+  toRows: ToRows<Item>,
+): readonly number[] {
+  let widths = heads.map((head) => formatCell(head).length);
+  for (const item of items) {
+    for (const row of toRows(item)) {
+      widths = widths.map((width, at) => Math.max(width, formatCell(row[at]).length));
+    }
+  }
+  return widths.map((width) => Math.min(width, columnWidthMax));
+}
+
+function formatRow(row: readonly Cell[], widths: readonly number[]): string {
+  const cells = row.map((cell, at) => formatCell(cell).padEnd(widths[at] ?? 0));
+  return cells.join('  ').trimEnd();
 }
 
 /** Shows an empty cell as `-`. */

@@ -319,6 +319,8 @@ function storeFirstUsers(
   };
   // The file's earlier content may have a password that the operator has replaced since.
   if (!areStored && !watch.readNow()) return retry(hasWarned);
+  // Operators of such a file rely on its edits applying at once, so only a command stores it.
+  if (!areStored && users.first.size > limits.userCountMax) return retry(hasWarned);
   const request = loadRequest(file.path, users.first, loadsFile ? undefined : 'NX');
   node.router.askMeta(request, (reply) => {
     const isStored = reply.kind !== 'error';

@@ -333,6 +333,12 @@ const limitRows: Readonly<Record<string, readonly (readonly string[])[]>> = {
         'pattern',
       "The doctor doesn't report any more stuck locks until it has room to track them.",
     ],
+    [
+      'The number of users',
+      count(limits.userCountMax),
+      '`ACL SETUSER` creates no further user. A users file may have more.',
+    ],
+    ["The size of a user's rules", bytes(limits.userBytesMax), refused],
     ['The number of clients running `MONITOR`', count(limits.monitorCountMax), refused],
     [
       'The length of a command in the output of `MONITOR`',

@@ -13,6 +13,7 @@ import { exitCodes, writeError } from '../exit-codes.ts';
 import { type Action, type Context, callOf, type LockOptions } from './action.ts';
 import { explainNoMatch, findChosenDatabase, nameOtherDatabases } from './hints.ts';
 import { detailHeads, detailRows, lockHeads, lockRows, type SortedLock } from './lock-views.ts';
+import { sortByName } from './sort-by-name.ts';
 
 const sortedCountDefault = 50;
 
@@ -26,8 +27,10 @@ const screenLineCount = 30;
 export const locks: Action = async (context, [pattern], options) => {
   if (options.sort !== undefined) return await listSorted(context, pattern, options.sort, options);
   if (options.count !== undefined) throw new FencepostError('BAD_OPTION', '--count needs --sort');
-  const found = await listLocks(context.client, pattern, { noExpiry: options.expiry === false });
-  context.output.printTable(found, lockHeads, lockRows);
+  const found = await sortByName(
+    context.client.list(pattern, { noExpiry: options.expiry === false }),
+  );
+  await context.output.streamTable(found, lockHeads, lockRows);
   if (found.length === 0) await explainNoMatch(context, pattern);
   if (found.length > 0 && process.stderr.isTTY) await nameOtherDatabases(context);
   if (found.length > screenLineCount && process.stderr.isTTY) {
@@ -97,7 +100,5 @@ export async function listLocks(
   client: FencepostClient,
   ...filters: Parameters<FencepostClient['list']>
 ): Promise<readonly LockInfo[]> {
-  const found: LockInfo[] = [];
-  for await (const info of client.list(...filters)) found.push(info);
-  return found.sort((left, right) => (left.name < right.name ? -1 : 1));
+  return [...(await sortByName(client.list(...filters)))];
 }

@@ -1,4 +1,5 @@
 import { FencepostError } from '../../base/errors.ts';
+import { limits } from '../../base/limits.ts';
 import { type ClientFlags, listedNodes } from '../connection-options.ts';
 import { exitCodes, writeError } from '../exit-codes.ts';
 import { formatTable, type Output } from '../output.ts';
@@ -8,6 +9,7 @@ import { describeOtherUse, type OtherUse, otherUsesOf } from './other-uses.ts';
 import {
   askInfo,
   askMasters,
+  databasesOf,
   type Info,
   isClusterNode,
   RedisFailure,
@@ -16,6 +18,8 @@ import {
 } from './redis-servers.ts';
 
 interface Report extends Assessment {
+  /** The databases that have keys, but that Fencepost lacks. */
+  readonly missingDatabases: readonly number[];
   readonly otherUses: readonly OtherUse[];
   /** The reasons to check again later. The notes include them. */
   readonly caveats: readonly string[];
@@ -36,7 +40,14 @@ export async function check(
   output: Output,
 ): Promise<number> {
   const { infos, gap } = await survey(serverOf(url, flags));
-  const assessment = { ...assess(usagesOf(infos)), otherUses: otherUsesOf(infos) };
+  const databases = new Set(infos.flatMap(databasesOf).map(({ database }) => database));
+  const missingDatabases = [...databases].filter((database) => database >= limits.databaseCount);
+  const assessment = {
+    ...assess(usagesOf(infos)),
+    otherUses: otherUsesOf(infos),
+    missingDatabases,
+  };
+  if (missingDatabases.length > 0) assessment.verdict = 'blocked';
   // Partial statistics can prove a blocker, but not that there is none.
   if (assessment.verdict === 'unknown' || (gap !== undefined && assessment.verdict !== 'blocked')) {
     const reason = gap ?? NO_WORK;
@@ -98,10 +109,10 @@ function formatReport(report: Report, output: Output): string {
   const tables = sections
     .filter(([group]) => report[group].length > 0)
     .map(([group, title]) => `${output.paint('bold', title)}\n${tableOf(report[group])}`);
-  const { missing, unsafe, needsCluster, lasting, otherUses, caveats, notes } = report;
-  const isClear = [missing, unsafe, needsCluster, lasting, otherUses, caveats].every(
-    ({ length }) => length === 0,
-  );
+  const { unsafe, needsCluster, lasting, otherUses, caveats, notes } = report;
+  const isClear =
+    report.verdict !== 'blocked' &&
+    [unsafe, needsCluster, lasting, otherUses, caveats].every(({ length }) => length === 0);
   const verdict = output.paint(isClear ? 'green' : 'yellow', verdictOf(report));
   const advice =
     'Changing only the address in a rolling deployment is unsafe: see docs/migrate.md.';
@@ -128,10 +139,17 @@ function verdictOf(report: Report): string {
   const used = [...missing, ...unsafe, ...needsCluster, ...different, ...supported];
   const callCount = used.reduce((sum, { calls }) => sum + calls, 0);
   const inUse = `commands in use (${callCount} calls)`;
+  const blockers: string[] = [];
   if (missing.length > 0) {
     const advice = 'Clients that need them must stay on Redis.';
-    return `Blocked: Fencepost lacks ${missing.length} of the ${used.length} ${inUse}. ${advice}`;
+    blockers.push(`Fencepost lacks ${missing.length} of the ${used.length} ${inUse}. ${advice}`);
   }
+  if (report.missingDatabases.length > 0) {
+    const names = report.missingDatabases.map((database) => `db${database}`).join(', ');
+    const lack = `Fencepost has only the databases 0 to ${limits.databaseCount - 1}`;
+    blockers.push(`Redis has keys in ${names}, but ${lack}. Give their clients one of those.`);
+  }
+  if (blockers.length > 0) return blockers.map((text) => `Blocked: ${text}`).join('\n');
   const conditions = [
     needsCluster.length > 0 ? ', provided that you run a cluster' : '',
     lasting.length > 0 ? ', provided that you import your counters' : '',

@@ -240,14 +240,17 @@ export const clientList: Command = {
   ],
   runs: 'session',
   execute: (context, args): Reply => {
-    const { sessions } = context.server;
+    const { sessions, timeLimit } = context.server;
     const [, , option, ...values] = args;
-    if (option === undefined) return listClients(context, args, sessions.all());
+    const all = [...sessions.all()];
+    // Operators need the list most at `maxclients`, which bounds its cost.
+    if (context.within !== 'transaction') timeLimit.allow((all.length + 1) * lineSteps);
+    if (option === undefined) return listClients(context, args, all);
     const [first] = values;
     if (asciiUpper(option) === 'TYPE' && first !== undefined && values.length === 1) {
       const hasType = typeFilter(first);
       if (typeof hasType !== 'function') return hasType;
-      return listClients(context, args, [...sessions.all()].filter(hasType));
+      return listClients(context, args, all.filter(hasType));
     }
     if (asciiUpper(option) !== 'ID' || first === undefined) return SYNTAX_ERROR;
     const ids = values.map(parseInteger);

@@ -48,6 +48,7 @@ import {
   joinSelectors,
   type RuleContext,
   type Selector,
+  type User,
 } from './user.ts';
 import { describeUsers, parseAclFile, type UserMap } from './users.ts';
 
@@ -165,9 +166,10 @@ const aclDeluser: Command = {
   runs: 'meta',
   execute: (context, [, , ...names]): Reply => {
     if (names.includes(defaultUserName)) return error("ERR The 'default' user cannot be removed");
-    const users = new Map(context.server.users.latestStored(context.keyspace));
+    const stored = context.server.users.latestStored(context.keyspace);
+    const users = new Map(stored);
     const count = names.filter((name) => users.delete(name)).length;
-    return count === 0 ? integer(0) : (storeUsers(context, users) ?? integer(count));
+    return count === 0 ? integer(0) : (storeUsers(context, users, stored) ?? integer(count));
   },
 };
 
@@ -283,15 +285,16 @@ const aclLoad: Command = {
       const reason = messageOf(failure);
       return error(`ERR Error loading ACLs, opening file '${file.path}': ${reason}`);
     }
-    const users = parseAclFile(text, file.path, ruleContext(context));
+    const users = parseFile(context, { text, path: file.path });
     return typeof users === 'string' ? invalidFile(users) : loadRequest(file.path, users);
   },
   execute: (context, [, , path = '', text = '', condition]): Reply => {
     const { server, keyspace } = context;
     if (condition === 'NX' && server.users.areStoredIn(keyspace)) return OK;
-    const users = parseAclFile(text, path, ruleContext(context));
+    const users = parseFile(context, { text, path });
     if (typeof users === 'string') return invalidFile(users);
-    return storeUsers(context, new Map([[defaultUserName, FIRST_USER], ...users])) ?? OK;
+    const known = condition === 'NX' ? new Map() : server.users.latestStored(keyspace);
+    return storeUsers(context, new Map([[defaultUserName, FIRST_USER], ...users]), known) ?? OK;
   },
 };
 
@@ -315,6 +318,17 @@ const NO_FILE = error(
     'via the ACL SETUSER command and then issue a CONFIG REWRITE (assuming you have a Redis ' +
     'configuration file set) in order to store users in the Redis configuration.',
 );
+
+/** A long file may exceed the time limit, because it may revoke a password. */
+function parseFile(
+  context: CommandContext,
+  { text, path }: { readonly text: ByteString; readonly path: ByteString },
+): UserMap | ByteString {
+  if (context.within === 'nothing') context.server.timeLimit.allow(stepsPerFileByte * text.length);
+  return parseAclFile(text, path, ruleContext(context));
+}
+
+const stepsPerFileByte = 10;
 
 function invalidFile(problems: ByteString): ErrorReply {
   const unchanged = 'no change to the previously active ACL rules was performed';
@@ -414,7 +428,10 @@ const aclSetuser: Command = {
     if ('problem' in user) {
       return error(`ERR Error in ACL SETUSER modifier '${user.rule}': ${user.problem}`);
     }
-    return storeUsers(context, new Map(stored).set(name, user)) ?? OK;
+    if (!stored.has(name) && stored.size >= limits.userCountMax) {
+      return ownError('count', `ERR there can be at most ${limits.userCountMax} users`);
+    }
+    return storeUsers(context, new Map(stored).set(name, user), stored) ?? OK;
   },
 };
 
@@ -475,22 +492,30 @@ function ruleContext({ commands, server, meter }: CommandContext): RuleContext {
 }
 
 /** Stores the users in partition 0, unless that exceeds a limit. */
-function storeUsers(context: KeyContext, users: UserMap): ErrorReply | undefined {
-  const { server, keyspace } = context;
-  if (users.size > limits.userCountMax) {
-    return ownError('count', `ERR there can be at most ${limits.userCountMax} users`);
-  }
+function storeUsers(context: KeyContext, users: UserMap, known: UserMap): ErrorReply | undefined {
   for (const [name, user] of users) {
-    if (name.length > limits.clientNameBytesMax) {
-      return ownError('size', `ERR a user name is longer than ${limits.clientNameBytesMax} bytes`);
-    }
-    if (JSON.stringify(user).length > limits.userBytesMax) {
-      return ownError(
-        'size',
-        `ERR the rules of a user are longer than ${limits.userBytesMax} bytes`,
-      );
-    }
+    const before = known.get(name);
+    // The first ACL file may have larger users, which must not prevent a revocation.
+    const wasLarge = before !== undefined && refuseSize(name, before, usualBytesMax) !== undefined;
+    const refusal = refuseSize(name, user, wasLarge ? storableBytesMax : usualBytesMax);
+    if (refusal !== undefined) return refusal;
   }
-  server.users.store(keyspace, users);
+  context.server.users.store(context.keyspace, users);
   return undefined;
+}
+
+const usualBytesMax = { name: limits.clientNameBytesMax, rules: limits.userBytesMax };
+const storableBytesMax = { name: limits.keyBytesMax, rules: limits.valueBytesMax };
+
+function refuseSize(
+  name: ByteString,
+  user: User,
+  bytesMax: { readonly name: number; readonly rules: number },
+): ErrorReply | undefined {
+  if (name.length > bytesMax.name) {
+    return ownError('size', `ERR a user name is longer than ${bytesMax.name} bytes`);
+  }
+  // Disabling a user must not make it larger.
+  if (JSON.stringify({ ...user, isOn: true }).length <= bytesMax.rules) return undefined;
+  return ownError('size', `ERR the rules of a user are longer than ${bytesMax.rules} bytes`);
 }

@@ -39,7 +39,7 @@ describe.skipIf(lacks('redis'))('fencepost check', () => {
       ...['--user', 'app', 'on', `>${password}`, '+get'],
     ];
     const args = ['--tls-port', String(tlsPort), ...tls, '--requirepass', 'admin-secret', ...users];
-    server = await startServer({ kind: 'redis', args });
+    server = await startServer({ kind: 'redis', args: ['--databases', '32', ...args] });
     redis = await Connection.open(server.port);
     await redis.send('AUTH', 'admin-secret');
     address = `127.0.0.1:${server.port}`;
@@ -94,6 +94,20 @@ describe.skipIf(lacks('redis'))('fencepost check', () => {
         { command: 'xadd', calls: 0, rejectedCalls: 1 },
       ],
     });
+  });
+
+  test('keys in a database above 15 block', async () => {
+    onTestFinished(async () => void (await redis.sendAll([['FLUSHALL'], ['SELECT', '0']])));
+    for (const db of ['15', '16'])
+      await redis.sendAll([
+        ['SELECT', db],
+        ['SET', 'report', 'ann'],
+      ]);
+    const { code, stdout } = await runMain(['check', url]);
+    expect([code, stdout]).toEqual([
+      4,
+      expect.stringContaining('Blocked: Redis has keys in db16, but'),
+    ]);
   });
 
   test('warns of locks that count subscribers', async () => {

@@ -1,0 +1,26 @@
+import { expect, test } from 'vitest';
+import { limits } from '../../../src/base/limits.ts';
+import { FIRST_USER } from '../../../src/commands/users/user.ts';
+import { Users } from '../../../src/commands/users/users.ts';
+import { shownReply } from '../../harness/small-client.ts';
+import { openSingle } from '../../harness/small-cluster.ts';
+import { timeLimitOf } from '../../time-limit.ts';
+
+test('users can be revoked although their file exceeds the limits', () => {
+  const names = Array.from({ length: 2 * limits.userCountMax }, (_, at) => `t${at}`);
+  names.push('n'.repeat(limits.clientNameBytesMax + 1));
+  const read = () => names.map((name) => `user ${name} off ~a:* +get\n`).join('');
+  const users = new Users({
+    sha256Hex: String,
+    file: { path: 'users.acl', read, write: () => {} },
+  });
+  const large = { ...FIRST_USER, channels: ['c'.repeat(limits.userBytesMax)] };
+  users.setFirst(new Map(names.map((name) => [name, name === 't1' ? large : FIRST_USER])));
+  const client = openSingle({ server: { users, timeLimit: timeLimitOf(1) } });
+  const acl = (...args: string[]) => shownReply(client.ask('ACL', ...args));
+  const enabled = () => ['t1', 't2', 't3'].filter((name) => users.findEnabled(name));
+  expect([acl('SETUSER', 't1', 'off'), acl('DELUSER', 't2'), enabled()]).toEqual(['OK', 1, ['t3']]);
+  expect(acl('SETUSER', 'new')).toMatch(/at most 1024 users/);
+  expect(acl('SETUSER', 't3', 'resetchannels', `&${large.channels[0]}`)).toMatch(/are longer than/);
+  expect([acl('LOAD'), enabled()]).toEqual(['OK', []]);
+});
