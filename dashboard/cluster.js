@@ -18,6 +18,7 @@ import { html } from './html.js';
  *   }[],
  *   partitions: { id: number, leader: number | null, voters: number[], learners: number[] }[],
  *   differingSettings?: { name: string, values: string }[],
+ *   overloadWarning?: string,
  * }} Cluster
  */
 
@@ -57,13 +58,17 @@ export function healthOf({ data, error, receivedAtMs }) {
 function healthOfCluster(cluster) {
   const { nodes, state, differingSettings = [] } = cluster;
   const spare = spareCount(cluster);
-  const summary = `${state.charAt(0).toUpperCase()}${state.slice(1)}.`;
+  const summary = sentenceOf(state);
   if (spare < 0 || (state !== 'ok' && !state.startsWith('degraded'))) {
     const cause = spare < 0 ? ' This node sees no healthy majority.' : '';
     return { level: 'bad', title: outageTitle(cluster), text: summary + cause };
   }
   const sick = nodes.filter((node) => node.state !== 'up').map(({ id }) => id);
   const working = 'The service is working';
+  if (cluster.overloadWarning !== undefined) {
+    const text = `${state === 'ok' ? '' : `${summary} `}${sentenceOf(cluster.overloadWarning)}`;
+    return { level: 'warning', title: 'Requests are waiting too long', text };
+  }
   if (state === 'ok' && sick.length === 0 && differingSettings.length > 0) {
     const names = differingSettings.map(({ name }) => name).join(' and ');
     const text = `${working}, but each leader applies its own value.`;
@@ -79,6 +84,11 @@ function healthOfCluster(cluster) {
   const detail = state === 'ok' ? '' : `${summary} `;
   const risk = spare === 0 ? ', but stops if another node fails' : '';
   return { level: 'warning', title, text: `${detail}${working}${risk}.` };
+}
+
+/** @param {string} text */
+function sentenceOf(text) {
+  return `${text.charAt(0).toUpperCase()}${text.slice(1)}.`;
 }
 
 /** @param {Cluster} cluster */

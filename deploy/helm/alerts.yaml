@@ -118,6 +118,14 @@ groups:
           summary: "{{ $labels.instance }} was repeatedly busy or paused for more than 250 ms"
           description: More than three times in ten minutes, a node was busy or paused for over 250 ms. A leader that is blocked for 500 ms may be replaced.
           runbook: Search the node's log for a command that blocked the event loop. If there isn't one, the machine is overloaded.
+      - alert: FencepostOverloaded
+        expr: increase(fencepost_overloaded_seconds_total{job="fencepost"}[10m]) > 0
+        labels:
+          severity: ticket
+        annotations:
+          summary: requests have waited for more than 3 s on {{ $labels.instance }}
+          description: Requests have waited in a node's queues for so long that holders may have lost their leases.
+          runbook: Follow docs/operate/troubleshoot.md#a-node-is-overloaded.
       - alert: FencepostMemoryNearlyFull
         expr: fencepost_memory_used_bytes{job="fencepost"} > 0.8 * fencepost_memory_max_bytes{job="fencepost"}
         for: 10m

@@ -20,6 +20,7 @@ tests:
       - { series: 'fencepost_lock_releases_total{job="fencepost", reason="expired"}', values: 0+9x240 }
       - { series: 'fencepost_event_loop_delay_seconds_count{job="fencepost"}', values: 0+150x240 }
       - { series: 'fencepost_event_loop_delay_seconds_bucket{job="fencepost", le="0.25"}', values: 0+150x240 }
+      - { series: fencepost_overloaded_seconds_total, values: 0x20 16x220 }
       - { series: 'fencepost_audit_events_lost_total{job="fencepost"}', values: 7x240 }
       - { series: 'fencepost_missing_commands_total{job="fencepost", command="xadd"}', values: 3x240 }
       - { series: 'fencepost_refused_commands_total{reason="size"}', values: 2x240 }
@@ -49,6 +50,7 @@ tests:
       - { eval_time: 1h, alertname: FencepostLeaderChanges }
       - { eval_time: 1h, alertname: FencepostSlowDisk }
       - { eval_time: 1h, alertname: FencepostEventLoopBlocked }
+      - { eval_time: 1h, alertname: FencepostOverloaded }
       - { eval_time: 1h, alertname: FencepostLocksExpire }
       - { eval_time: 1h, alertname: FencepostTwoHolders }
       - { eval_time: 1h, alertname: FencepostRedlockOnClientPort }
@@ -151,6 +153,7 @@ tests:
       - { series: 'fencepost_network_peer_round_trip_time_seconds_bucket{le="+Inf"}', values: 0+4x240 }
       - { series: 'fencepost_event_loop_delay_seconds_count', values: 0+150x240 }
       - { series: 'fencepost_event_loop_delay_seconds_bucket{le="0.25"}', values: 0+149x240 }
+      - { series: fencepost_overloaded_seconds_total, values: 0x200 2x40 }
       - { series: fencepost_memory_used_bytes, values: 85x240 }
       - { series: fencepost_memory_max_bytes, values: 100x240 }
       - { series: fencepost_tls_certificate_warning_timestamp_seconds, values: 1000x240 }
@@ -188,6 +191,7 @@ tests:
           - { labels: '{alertname="FencepostSlowDisk"}', value: 1 }
           - { labels: '{alertname="FencepostSlowNetwork"}', value: 1 }
           - { labels: '{alertname="FencepostEventLoopBlocked"}', value: 1 }
+          - { labels: '{alertname="FencepostOverloaded"}', value: 1 }
           - { labels: '{alertname="FencepostMemoryNearlyFull"}', value: 1 }
           - { labels: '{alertname="FencepostCertificateExpiresSoon"}', value: 1 }
           - { labels: '{alertname="FencepostCertificateExpired"}', value: 1 }

@@ -198,6 +198,17 @@ groups:
             Search the node's log for a command that blocked the event loop. If there isn't one, the
             machine is overloaded.
 
+      - alert: FencepostOverloaded
+        expr: increase(fencepost_overloaded_seconds_total[10m]) > 0
+        labels:
+          severity: ticket
+        annotations:
+          summary: 'requests have waited for more than 3 s on {{ $labels.instance }}'
+          description: >-
+            Requests have waited in a node's queues for so long that holders may have lost their leases.
+          runbook: >-
+            Follow docs/operate/troubleshoot.md#a-node-is-overloaded.
+
       - alert: FencepostMemoryNearlyFull
         expr: fencepost_memory_used_bytes > 0.8 * fencepost_memory_max_bytes
         for: 10m

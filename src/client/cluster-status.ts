@@ -18,6 +18,8 @@ export interface ClusterStatus {
   readonly usersWarning?: string | undefined;
   /** Names the nodes in `preferred-leaders` that aren't voters. */
   readonly leadersWarning?: string;
+  /** Names the nodes on which requests wait so long that leases can be lost. */
+  readonly overloadWarning?: string;
   /** The clusters that this one has replaced, as `CLUSTER@HOST:PORT` for each of their members. */
   readonly predecessors?: readonly string[];
   /** The peer addresses at which nodes of those clusters are still running. */
@@ -44,6 +46,9 @@ export function clusterStatusOf(reply: unknown): ClusterStatus {
     ...(status.has('clock-warning') && { clockWarning: String(status.get('clock-warning')) }),
     ...(status.has('users-warning') && { usersWarning: String(status.get('users-warning')) }),
     ...(status.has('leaders-warning') && { leadersWarning: String(status.get('leaders-warning')) }),
+    ...(status.has('overload-warning') && {
+      overloadWarning: String(status.get('overload-warning')),
+    }),
     ...(status.has('predecessors') && { predecessors: listOf('predecessors') }),
     ...(status.has('old-nodes') && { oldNodes: listOf('old-nodes') }),
   };

@@ -48,8 +48,10 @@ export interface HealthReport {
   readonly hasDiverged?: boolean;
   /** By partition. Undefined if the node's fingerprints can't be compared with this build's. */
   readonly samples?: Samples | undefined;
-  /** See `OldNodes.running`. Releases up to 0.7.0 neither send nor read this field. */
+  /** See `OldNodes.running`. Releases up to 0.7.0 neither send nor read this field and the next. */
   readonly oldNodes?: readonly string[] | undefined;
+  /** See `ClusterNode`. */
+  readonly overloadMs?: number | undefined;
 }
 
 export function isStalled({ waitedMs }: DiskTimes): boolean {
@@ -72,11 +74,12 @@ export function writeHealthReport(writer: ByteWriter, report: HealthReport): voi
   writer.u8(report.tls === undefined ? 0 : 1);
   if (report.tls !== undefined) writeTlsReport(writer, report.tls);
   writer.u8(report.hasDiverged ? 1 : 0);
-  const { samples, oldNodes = [] } = report;
+  const { samples, oldNodes = [], overloadMs } = report;
   if (samples === undefined) return;
   writeSamples(writer, samples);
-  if (oldNodes.length > 0) writer.varint(oldNodes.length);
+  if (oldNodes.length > 0 || overloadMs !== undefined) writer.varint(oldNodes.length);
   for (const address of oldNodes) writer.string(address);
+  if (overloadMs !== undefined) writer.varint(overloadMs);
 }
 
 /** @throws FencepostError `DATA_DAMAGED` or `DATA_FORMAT` */
@@ -112,6 +115,7 @@ export function readHealthReport(reader: ByteReader): HealthReport {
     ...(hasDiverged && { hasDiverged }),
     ...(hasSamples && { samples: readSamples(reader) }),
     ...(hasSamples && !reader.done && { oldNodes: readList(reader, readAddress) }),
+    ...(hasSamples && !reader.done && { overloadMs: reader.varint() }),
   };
 }
 

@@ -25,6 +25,7 @@ export interface HealthOptions {
   readonly version?: string | undefined;
   readonly usersFileState?: (() => UsersFileState | undefined) | undefined;
   readonly oldNodes?: () => readonly string[];
+  readonly overloadMs?: (() => number | undefined) | undefined;
   readonly tlsReport?: () => TlsReport | undefined;
   /** Called when a peer reports that it has loaded other certificates. */
   readonly onPeerReload?: (nodeId: number) => void;
@@ -112,6 +113,10 @@ export class Health {
 
   findOldNodes(nodeId: number): HealthReport['oldNodes'] {
     return this.#findReport(nodeId)?.oldNodes;
+  }
+
+  findOverloadMs(nodeId: number): number | undefined {
+    return this.#findReport(nodeId)?.overloadMs;
   }
 
   findTlsFailures(nodeId: number): TlsReport['failures'] | undefined {
@@ -223,6 +228,7 @@ export class Health {
       hasDiverged: this.#options.partitions.some(({ hasDiverged }) => hasDiverged),
       samples: this.#options.partitions.map(({ samples }) => samples.finished),
       oldNodes: this.#options.oldNodes?.(),
+      overloadMs: this.#options.overloadMs?.(),
       ...(this.#options.tokenWarning?.() !== undefined && { hasTokenWarning: true }),
       ...(this.#options.version !== undefined && { version: this.#options.version }),
     };

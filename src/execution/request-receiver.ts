@@ -30,6 +30,10 @@ export class RequestReceiver {
     return micros;
   }
 
+  get streams(): readonly RequestStream[] {
+    return [...this.#nodes.values()].flatMap(({ streams }) => [...streams.values()]);
+  }
+
   receive(nodeId: number, request: PeerRequest): void {
     let node = this.#nodes.get(nodeId);
     if (node?.startId !== request.startId) {

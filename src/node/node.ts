@@ -31,6 +31,7 @@ import type { Store } from '../store/store.ts';
 import { LoopClock } from './clock.ts';
 import { Engine } from './engine.ts';
 import { Memory, usableHeapBytes } from './memory.ts';
+import { findOverloadMs, OverloadWatch } from './overload.ts';
 import { ClusterParts, tokensRefusal } from './peers.ts';
 import { type NodeStatus, statusOf } from './status.ts';
 import { TurnLoop } from './turn-loop.ts';
@@ -213,6 +214,7 @@ export class RunningNode {
   readonly #cluster: ClusterParts | undefined;
   readonly #checkpointer: Checkpointer;
   readonly #memory: Memory;
+  readonly #overload: OverloadWatch;
   readonly #timer: NodeJS.Timeout;
   readonly #loop: TurnLoop;
   #loggedDiskStall = false;
@@ -223,7 +225,8 @@ export class RunningNode {
   #onIdle: (() => void) | undefined;
 
   constructor(options: NodeOptions & NodeHost, { store, partitions, cluster, mark }: LoadedData) {
-    const { clock, loop, memoryBytesMax } = options;
+    const { clock, loop, memoryBytesMax, settings, onLeftOut, usersFileState, version, log } =
+      options;
     this.#options = options;
     this.#store = store;
     this.#mark = mark;
@@ -245,10 +248,8 @@ export class RunningNode {
     this.#cluster =
       cluster &&
       new ClusterParts(cluster, {
+        ...{ settings, onLeftOut, usersFileState, version, log, memoryBytesMax },
         partitions,
-        memoryBytesMax,
-        settings: options.settings,
-        onLeftOut: options.onLeftOut,
         answerOf: (topic, args) =>
           topic === 'connections'
             ? this.router.sightHolders(args)
@@ -259,13 +260,11 @@ export class RunningNode {
         readWallMs: () => Math.max(0, Date.now()),
         diskTimes: () => this.#engine.diskTimes,
         tokenWarning: () => this.tokenWarning,
-        usersFileState: options.usersFileState,
-        version: options.version,
+        overloadMs: () => findOverloadMs(this.#overload.status),
         horizon: loop.turn.horizon,
         beginTurn: () => loop.begin(),
         requestTurnEnd: () => loop.requestEnd(),
         catchUpWithMeta: (done) => this.router.catchUp(0, done),
-        log: options.log,
         onExpelled: (reason) => this.fail(reason),
       });
     this.#memory = new Memory({
@@ -286,6 +285,7 @@ export class RunningNode {
       turn: this.turn,
       ...(this.#cluster && { cluster: this.#cluster.peers }),
     });
+    this.#overload = new OverloadWatch({ turn: this.turn, router: this.router, log: options.log });
     this.#engine = this.#createEngine();
     loop.start({
       partitions,
@@ -326,6 +326,7 @@ export class RunningNode {
       log,
       memory: this.#memory.status,
       waiting: this.router.waiting,
+      queue: this.#overload.status,
       diskCounts: this.#store.diskCounts,
       diskTimes: this.#engine.diskTimes,
       peerCounts: this.#cluster?.peers.counts,
@@ -408,6 +409,7 @@ export class RunningNode {
     this.#clock.followWallClock();
     this.#loop.tick();
     if (this.#failed) return;
+    this.#overload.tick();
     this.#logSlowWrite();
     this.#logDiskStall();
     if (this.#options.tokensFollowClock === true) this.#logTokenWarning();

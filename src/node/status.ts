@@ -19,6 +19,7 @@ import type { Router } from '../routing/router.ts';
 import { DiskCounts } from '../store/log-writer.ts';
 import type { PeerCounts } from '../transport/peer-connection.ts';
 import type { MemoryStatus } from './memory.ts';
+import { findOverloadMs, type QueueStatus } from './overload.ts';
 
 /** The state of one partition on this node. */
 export interface PartitionStatus {
@@ -71,6 +72,7 @@ export interface NodeStatus {
   readonly keyCounts: KeyCountStatus;
   /** The clients that wait for locks of the partitions that this node leads. */
   readonly waiting: Router['waiting'];
+  readonly queue: QueueStatus;
   readonly lockCounts: LockCounts;
   readonly diskCounts: DiskCounts;
   readonly diskTimes: DiskTimes;
@@ -87,7 +89,14 @@ export function statusOf(
   partitions: readonly Partition[],
   measured: Pick<
     NodeStatus,
-    'log' | 'memory' | 'waiting' | 'diskCounts' | 'diskTimes' | 'peerCounts' | 'tokenWarning'
+    | 'log'
+    | 'memory'
+    | 'waiting'
+    | 'queue'
+    | 'diskCounts'
+    | 'diskTimes'
+    | 'peerCounts'
+    | 'tokenWarning'
   >,
 ): NodeStatus {
   const meta = partitions[0]?.keyspace;
@@ -115,6 +124,7 @@ export const emptyStatus = statusOf([], {
     heapBytesMax: 0,
   },
   waiting: { count: 0, longestMs: 0 },
+  queue: { delayMs: 0, overloadedMs: 0 },
   diskCounts: new DiskCounts(),
   diskTimes: { waitedMs: 0, typicalMs: 0, peakMs: 0 },
   peerCounts: undefined,
@@ -225,6 +235,7 @@ function nodesOf(
         lastError: cluster.findLastError(nodeId),
         tlsFailures: cluster.health.findTlsFailures(nodeId),
         oldNodes: cluster.health.findOldNodes(nodeId),
+        overloadMs: cluster.health.findOverloadMs(nodeId),
         usersFile: cluster.health.findUsersFileState(nodeId),
         settings: cluster.settings.of(nodeId),
         clockOffsetMs: cluster.clocks.findOffsetMs(nodeId),
@@ -310,8 +321,9 @@ export function singleNodeView(
     protocolVersion: protocolVersions.current,
     voterCount: 1,
     nodes: () => {
-      const state = isStalled(status().diskTimes) ? 'stalled-disk' : 'up';
-      return [{ ...self, state, usersFile: usersFileState?.() }];
+      const { diskTimes, queue } = status();
+      const state = isStalled(diskTimes) ? 'stalled-disk' : 'up';
+      return [{ ...self, state, usersFile: usersFileState?.(), overloadMs: findOverloadMs(queue) }];
     },
     groups: () => {
       const { partitions } = status();

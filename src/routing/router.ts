@@ -8,7 +8,7 @@ import {
   prepareArguments,
 } from '../commands/command.ts';
 import { type CommandWork, copyOfCaller, NOT_REPORTED } from '../commands/connection/work.ts';
-import type { QueuedCommand, SessionPort, WatchedKey } from '../commands/context.ts';
+import type { Caller, QueuedCommand, SessionPort, WatchedKey } from '../commands/context.ts';
 import { cursorPartition, cursorReply } from '../commands/keys/keys.ts';
 import { isSessionLock, withoutHeartbeat } from '../commands/locks/locks.ts';
 import { isLongKey } from '../commands/size-limits.ts';
@@ -360,6 +360,15 @@ export class Router {
     let micros = this.#receiver.oldestQueuedMicros;
     for (const queue of this.#queues) micros = Math.min(micros, queue.oldestQueuedMicros);
     return Number.isFinite(micros) ? micros : undefined;
+  }
+
+  /** Returns the client whose request has been queued since `oldestQueuedMicros`. */
+  findOldestCaller(): Caller | undefined {
+    const micros = this.oldestQueuedMicros;
+    const work = [...this.#queues, ...this.#receiver.streams]
+      .flatMap(({ chainSet }) => [...chainSet.backlog])
+      .find(({ next }) => next?.arrivalMicros === micros)?.next?.work;
+    return work !== undefined && 'caller' in work ? work.caller : undefined;
   }
 
   /** Whether requests wait because this process was paused; see `Pauses`. */

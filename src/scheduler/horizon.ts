@@ -3,6 +3,8 @@ import type { Worker, WorkQueue } from './work-queue.ts';
 
 /** A place in which requests wait before they reach the router. */
 export interface Backlog {
+  /** The client, if all requests come from one connection. */
+  readonly session?: { readonly peerAddress: string; readonly name: string };
   /**
    * Returns when the oldest request arrived that isn't delayed by its own client, or Infinity.
    * Returns undefined once the backlog is gone. Called once per turn.
@@ -52,6 +54,9 @@ export class Horizon {
   /** Like the monotonic clock, but without pauses, in which no backlog could shrink. */
   #runningMs = 0;
   readonly sockets: Sockets;
+  /** The backlog with the oldest request as of the last turn, and when that request arrived. */
+  oldestBacklog: Backlog | undefined;
+  oldestBacklogMs = Number.POSITIVE_INFINITY;
   /** When the last turn ended. */
   #measuredMs: number;
   /**
@@ -128,11 +133,16 @@ export class Horizon {
 
   #measureBacklogs(times: PollTimes): number {
     let oldestMs = Number.POSITIVE_INFINITY;
+    this.oldestBacklog = undefined;
     for (const backlog of this.#backlogs) {
       const ms = backlog.measureOldestMs(times);
       if (ms === undefined) this.#backlogs.delete(backlog);
-      else oldestMs = Math.min(oldestMs, ms);
+      else if (ms < oldestMs) {
+        oldestMs = ms;
+        this.oldestBacklog = backlog;
+      }
     }
+    this.oldestBacklogMs = oldestMs;
     return oldestMs;
   }
 

@@ -263,7 +263,7 @@ function raftFields({ cluster }: InfoSources): Fields {
 }
 
 function fencepostFields({ config, statistics, status, cluster }: InfoSources): Fields {
-  const { partitions, log, memory, waiting, lockCounts } = status();
+  const { partitions, log, memory, waiting, lockCounts, queue } = status();
   const groups = cluster().groups();
   const { voterCount, reachableCount } = redundancyOf(groups);
   const sum = (read: (partition: (typeof partitions)[number]) => number) =>
@@ -296,6 +296,7 @@ function fencepostFields({ config, statistics, status, cluster }: InfoSources): 
     effective_maxmemory: effectiveBytesMax(memory),
     heap_data_bytes: memory.heapBytes,
     heap_data_bytes_max: memory.heapBytesMax,
+    queue_delay_ms: queue.delayMs,
     loop_delay_ms: Math.round(statistics.loopDelayMs),
     lease_guard_percent: config.text('lease-guard').replace('auto', '1'),
   };

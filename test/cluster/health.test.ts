@@ -25,6 +25,7 @@ class Member {
   index = 0;
   sentCount = 0;
   tls = { reloadCount: 0, failures: new Map<number, string>() };
+  overloadMs: number | undefined;
   usersFile: 'differs' | undefined;
   readonly reloadedIds: number[] = [];
 
@@ -65,6 +66,7 @@ class Member {
       lastHeardMs: (id) => this.heardMs.get(id),
       tlsReport: () => this.tls,
       usersFileState: () => this.usersFile,
+      overloadMs: () => this.overloadMs,
       onPeerReload: (id) => this.reloadedIds.push(id),
       diskTimes: () => this.disk.times,
       sendControl: (to, body) => {
@@ -329,4 +331,13 @@ test("peers learn of a node's reload once, and of its TLS failures and users fil
   trio.pass(500);
   expect([health.findTlsFailures(2), health.findUsersFileState(2)]).toEqual([failures, 'differs']);
   expect(reloadedIds).toEqual([2]);
+});
+
+test('peers learn of an overload, which changes no state and moves no leader', () => {
+  const trio = new Trio();
+  for (const overloadMs of [19_000, undefined]) {
+    trio.at(1).overloadMs = overloadMs;
+    expect([trio.pass(5_000), trio.statesOf(1)]).toEqual([[], ['up', 'up', 'up']]);
+    expect(trio.at(2).health.findOverloadMs(1)).toBe(overloadMs);
+  }
 });

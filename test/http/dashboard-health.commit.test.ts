@@ -24,6 +24,11 @@ test('the page names a setting in which the nodes differ', () => {
   expect(Nodes({ cluster: data, lags: [] })).toContain('differs: "60" on node 1');
 });
 
+test('the page shows an overload', () => {
+  const data = { ...clusterOf('ok', 'up up up'), overloadWarning: 'node 2 is overloaded' };
+  expect(healthOf({ data })).toMatchObject({ level: 'warning', text: 'Node 2 is overloaded.' });
+});
+
 test('the page reports nothing as good before the first response', () => {
   expect(healthOf({})).toMatchObject({ level: 'unknown' });
 });

@@ -236,7 +236,7 @@ function warningLines(status: ClusterStatus): string {
   const { differingSettings, clockWarning, tokenWarning, usersWarning, leadersWarning } = status;
   const lines = [
     ...differingSettings.map(({ name, values }) => `${name} differs: ${values}`),
-    ...[clockWarning, tokenWarning, usersWarning, leadersWarning].filter(
+    ...[status.overloadWarning, clockWarning, tokenWarning, usersWarning, leadersWarning].filter(
       (text) => text !== undefined,
     ),
   ].map((text) => `warning: ${text}\n`);

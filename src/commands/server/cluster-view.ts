@@ -1,4 +1,5 @@
 import type { ByteString } from '../../base/byte-string.ts';
+import { formatDuration } from '../../base/duration-text.ts';
 import { decodeText, quoteText } from '../../base/lossless-text.ts';
 import { protocolVersions } from '../../base/versions.ts';
 import { SLOT_COUNT } from '../../keyspace/slot.ts';
@@ -35,6 +36,8 @@ export interface ClusterNode {
   readonly usersFile?: UsersFileState | undefined;
   /** The peer addresses of the nodes of a replaced cluster that keep calling the member. */
   readonly oldNodes?: readonly string[] | undefined;
+  /** How long the member's oldest request has waited, while it is overloaded. */
+  readonly overloadMs?: number | undefined;
   /** Whether its data differs from another member's, but no majority shows which is right. */
   readonly isDisputed?: boolean;
   readonly role: ClusterNodeRole;
@@ -244,6 +247,18 @@ export function tlsProblemsOf(nodes: readonly ClusterNode[]): readonly string[] 
   return [...linksByError].map(
     ([error, links]) => `new TLS connections fail from node ${links.join(', ')} (${error})`,
   );
+}
+
+export const overloadAdvice =
+  'extensions may run too late, see docs/operate/troubleshoot.md#a-node-is-overloaded';
+
+export function findOverloadWarning(nodes: readonly ClusterNode[]): string | undefined {
+  const facts = nodes.flatMap(({ nodeId, overloadMs }) =>
+    overloadMs === undefined
+      ? []
+      : `node ${nodeId} is overloaded: a request has waited ${formatDuration(overloadMs)}`,
+  );
+  return facts.length === 0 ? undefined : [...facts, overloadAdvice].join('; ');
 }
 
 /** Doesn't advise ACL LOAD, because an outdated file would bring back old passwords. */

@@ -185,6 +185,16 @@ describe('fencepost cluster status', () => {
     expect([code, json.nodes[2].lastError]).toEqual([0, 'a=b; c']);
   });
 
+  test('warns of an overload, without changing the exit code', async () => {
+    const view = viewOf(groupsOf([1, 1]), {
+      nodes: [nodeOf(1), nodeOf(2, { overloadMs: 19_000 })],
+    });
+    const { code, text } = await run(['status'], view);
+    const { overloadWarning } = JSON.parse((await run(['status', '--json'], view)).text);
+    expect(overloadWarning).toMatch(/^node 2 is overloaded: a request has waited 19s/);
+    expect([code, text]).toEqual([0, expect.stringContaining(`warning: ${overloadWarning}`)]);
+  });
+
   test('returns exit code 3 while new TLS connections fail', async () => {
     const nodes = [nodeOf(1), nodeOf(2, { tlsFailures: new Map([[3, 'expired']]) }), nodeOf(3)];
     const { code, text } = await run(['status'], viewOf(groupsOf([1, 1]), { nodes }));
