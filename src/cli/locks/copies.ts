@@ -8,7 +8,7 @@ import { looksRandom } from '../../policies/doctor/owners.ts';
 import { writeError } from '../exit-codes.ts';
 import { formatTable, nameCell } from '../output.ts';
 import { type Context, callOf } from './action.ts';
-import { databaseOf } from './hints.ts';
+import { databaseOf, findChosenDatabase } from './hints.ts';
 
 /*
  * A Redlock list with a database for each address holds its lock in several databases, and usually
@@ -45,17 +45,36 @@ function ignoreDenial(failure: unknown): undefined {
   throw failure;
 }
 
+/** The leases of one lock: a list's copies, or the holders in one database. */
+export type Lock = readonly Copy[];
+
 /**
- * Returns the copies of each list: those of a random owner in two or more databases, not counting
- * database 0. Other leases may belong to unrelated programs that use the same name.
+ * Groups leases into locks, the largest first. A list has a random owner in two or more databases,
+ * not counting database 0. Other leases may belong to unrelated programs that use the same name.
  */
-export function listsOf(copies: readonly Copy[]): readonly (readonly Copy[])[] {
+export function locksOf(copies: readonly Copy[]): readonly Lock[] {
   const byOwner = new Map<string, readonly Copy[]>();
   for (const copy of copies) {
     for (const owner of copy.randomOwners)
       byOwner.set(owner, [...(byOwner.get(owner) ?? []), copy]);
   }
-  return [...byOwner.values()].filter(isSpread).sort((one, other) => other.length - one.length);
+  let groups = databasesIn(copies).map((db) => [db]);
+  for (const list of [...byOwner.values()].filter(isSpread)) {
+    // The members of a semaphore share their keys, so they have one lock.
+    const joined = groups.filter((group) => list.some(({ db }) => group.includes(db)));
+    groups = [...groups.filter((group) => !joined.includes(group)), joined.flat()];
+  }
+  groups.sort((one, other) => other.length - one.length);
+  return groups.map((group) => copies.filter(({ db }) => group.includes(db)));
+}
+
+/** Returns the lock that a bare name means: that of the selected database, or the only list. */
+export function findMeantLock(context: Context, locks: readonly Lock[]): Lock | undefined {
+  const own = databaseOf(context);
+  const here = locks.find((lock) => databasesIn(lock).includes(own));
+  if (here !== undefined || findChosenDatabase(context) !== undefined) return here;
+  const lists = locks.filter(isSpread);
+  return lists.length === 1 ? lists[0] : undefined;
 }
 
 /** Returns whether these leases are in two or more databases, not counting database 0. */
@@ -64,7 +83,7 @@ export function isSpread(copies: readonly Copy[]): boolean {
 }
 
 /**
- * Returns whether these leases may be one lock, which `listsOf` can't show: a hand-written list may
+ * Returns whether these leases may be one lock, which `locksOf` can't show: a hand-written list may
  * have the owner `1`, and php-lock has a separate owner for each of its three or more databases.
  */
 export function mayBeList(copies: readonly Copy[]): boolean {
@@ -89,24 +108,41 @@ export function forceCopiesCommand(
 ): string {
   const key = encodeText(name).toString('latin1');
   const token = [...new Set(copies.map((copy) => copy.token))];
-  return forceCommand({ db: 0, key, token }, undefined) + (context.serverSuffix ?? '');
+  const db = token.length === 1 ? (copies[0]?.db ?? 0) : 0;
+  return forceCommand({ db, key, token }, undefined) + (context.serverSuffix ?? '');
 }
 
-/** Describes leases that may be one lock, so that the operator can decide. */
+/** Describes leases among which the operator has to choose. */
 export function describeSpread(context: Context, name: string, copies: readonly Copy[]): string {
   const rows = copies.map(({ db, token, owner }) => [db, token, nameCell(owner ?? null)]);
+  const holders = locksOf(copies).some(isSpread)
+    ? 'as several locks'
+    : 'either by one Redlock list or by unrelated programs';
   return [
-    `held in ${databasesText(copies)}, either by one Redlock list or by unrelated programs`,
+    `held in ${databasesText(copies)}, ${holders}`,
     formatTable(['DB', 'TOKEN', 'OWNER'], rows).trimEnd(),
-    `if all these holders are dead: ${forceCopiesCommand(context, name, copies)}`,
+    ...forceAdvice(context, name, copies),
   ].join('\n');
 }
 
-/** Warns of the leases that the command has left out, because it has kept to one database. */
+/** Names the leases that the command has left out. */
 export function nameOtherCopies(context: Context, name: string, copies: readonly Copy[]): void {
-  const command = forceCopiesCommand(context, name, copies);
-  const held = `${quoted(name)} is held in ${databasesText(copies)}`;
-  writeError(`${held}; if that is one Redlock list, and its holder is dead: ${command}`);
+  for (const line of forceAdvice(context, name, copies))
+    writeError(`${quoted(name)} is held ${line}`);
+}
+
+/** Returns a command for each lock, after one for the single leases that may be a list. */
+function forceAdvice(context: Context, name: string, copies: readonly Copy[]): readonly string[] {
+  const lineOf = (lock: Lock, condition: string): string => {
+    const command = forceCopiesCommand(context, name, lock);
+    return `in ${databasesText(lock)}; if ${condition} is dead: ${command}`;
+  };
+  const locks = locksOf(copies);
+  const single = locks.filter((lock) => !isSpread(lock)).flat();
+  return [
+    ...(mayBeList(single) ? [lineOf(single, 'that is one Redlock list, and its holder')] : []),
+    ...locks.map((lock) => lineOf(lock, 'that holder')),
+  ];
 }
 
 export async function inDatabase<Result>(

@@ -9,9 +9,10 @@ import {
   databasesText,
   describeSpread,
   findCopies,
+  findMeantLock,
   inDatabase,
   isSpread,
-  listsOf,
+  locksOf,
   mayBeList,
   nameOtherCopies,
 } from './copies.ts';
@@ -40,7 +41,7 @@ export const force: Action = async (context, [name], options) => {
   const copies = await findCopies(context, name);
   // A command that `get` prints has several tokens, and must work whichever database is chosen.
   const isConfined = findChosenDatabase(context) !== undefined && (options.token?.length ?? 0) < 2;
-  const chosen = isConfined ? [] : chooseCopies(copies, options);
+  const chosen = isConfined ? [] : chooseCopies(context, copies, options);
   const code = chosen.some(({ db }) => db !== databaseOf(context))
     ? await forceCopies(context, name, chosen, options.reason)
     : await forceHere(context, name, options, isConfined ? [] : copies);
@@ -48,22 +49,22 @@ export const force: Action = async (context, [name], options) => {
     const tokens = new Set(copies.map(({ token }) => token));
     // A waiting worker may have taken the released copies already.
     const left = (await findCopies(context, name)).filter(({ token }) => tokens.has(token));
-    if (isSpread(left)) nameOtherCopies(context, name, left);
+    const listed = databasesIn(locksOf(copies).filter(isSpread).flat());
+    if (isSpread(left) || left.some(({ db }) => listed.includes(db)))
+      nameOtherCopies(context, name, left);
   }
   return code;
 };
 
-/** Returns the leases that the options name, with the other copies of their lists. */
-function chooseCopies(copies: readonly Copy[], { token, owner }: LockOptions): readonly Copy[] {
-  const lists = listsOf(copies);
+/** Returns the leases with the named tokens, or else those of the lock that `get` shows. */
+function chooseCopies(
+  context: Context,
+  copies: readonly Copy[],
+  { token, owner }: LockOptions,
+): readonly Copy[] {
   const owned = copies.filter((copy) => owner === undefined || copy.owner === owner);
-  const named = new Set(owned.filter((copy) => token?.includes(copy.token) ?? copy.db === 0));
-  const isAny = token === undefined && named.size === 0;
-  const meant = isAny ? new Set(owned) : named;
-  const listed = new Set(lists.filter((list) => list.some((copy) => meant.has(copy))).flat());
-  // Several tokens name every copy, and spare those that the same owner has acquired since.
-  const isComplete = token !== undefined && token.length > 1;
-  return owned.filter((copy) => named.has(copy) || (!isComplete && listed.has(copy)));
+  if (token !== undefined) return owned.filter((copy) => token.includes(copy.token));
+  return findMeantLock(context, locksOf(owned)) ?? [];
 }
 
 async function forceCopies(
@@ -101,7 +102,8 @@ async function forceHere(
     isChosen ? forceLease(context, { name, token, owner }, reason) : client.force(name, reason),
   );
   const isReleased = (await Promise.all(attempts)).includes(true);
-  if (!isReleased && (listsOf(copies).length > 0 || (await client.get(name)) !== null)) {
+  const hasOtherList = isChosen && locksOf(copies).some(isSpread);
+  if (!isReleased && (hasOtherList || (await client.get(name)) !== null)) {
     output.print({ name, isReleased });
     const holder = isChosen ? 'has another holder' : 'has just got a new holder';
     writeError(`lock ${quoted(name)} ${holder}, and wasn't released`);

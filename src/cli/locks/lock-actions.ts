@@ -14,9 +14,11 @@ import {
   databasesText,
   describeSpread,
   findCopies,
+  findMeantLock,
   forceCopiesCommand,
   inDatabase,
-  listsOf,
+  isSpread,
+  locksOf,
   mayBeList,
   nameOtherCopies,
 } from './copies.ts';
@@ -70,7 +72,11 @@ export const get: Action = async (context, [name = ''], { table }) => {
   const all = await findCopies(context, name);
   const copies = findChosenDatabase(context) === undefined ? all : [];
   const own = databaseOf(context);
-  const list = here ? listsOf(all).find((it) => databasesIn(it).includes(own)) : listsOf(copies)[0];
+  const locks = locksOf(all);
+  const meant = here?.kind === undefined ? findMeantLock(context, locks) : undefined;
+  const isUnclear = here === null && meant === undefined && mayBeList(copies);
+  // Among several lists, the JSON has the details of the largest.
+  const list = (isUnclear ? locks : [meant ?? []]).find(isSpread);
   const db = here ? own : (list?.[0]?.db ?? own);
   const info = db === own ? here : await inDatabase(context, db, inspect);
   const result = {
@@ -78,10 +84,16 @@ export const get: Action = async (context, [name = ''], { table }) => {
     isAcquired: info !== null,
     ...info,
     ...(list && { databases: databasesIn(list) }),
+    ...(locks.length > 1 && {
+      locks: locks.map((lock) => ({
+        databases: databasesIn(lock),
+        force: forceCopiesCommand(context, name, lock),
+      })),
+    }),
   };
-  if (info === null && mayBeList(copies)) {
+  if (isUnclear || (info === null && mayBeList(copies))) {
     output.print(
-      { name, isAcquired: true, databases: databasesIn(copies) },
+      { ...result, isAcquired: true, databases: databasesIn(list ?? copies) },
       describeSpread(context, name, copies),
     );
     return exitCodes.done;
@@ -94,7 +106,10 @@ export const get: Action = async (context, [name = ''], { table }) => {
   else if (info.kind !== undefined) output.print(result, describeOtherKey(info));
   else if (table) output.printTable([result], lockHeads, () => lockRows(info));
   else output.print(result, describeLock(info, db, context.serverSuffix, spread));
-  if (list === undefined && mayBeList(all)) nameOtherCopies(context, name, listsOf(all)[0] ?? all);
+  // php-lock's copy in the selected database belongs in the command for all its copies.
+  const others = locks.filter((lock) => lock !== meant).flat();
+  const mayBeOne = !locks.some(isSpread) && mayBeList(all);
+  if (databasesIn(all).length > 1) nameOtherCopies(context, name, mayBeOne ? all : others);
   if (info === null) await explainMissing(context, 'get', name);
   return exitCodes.done;
 };

@@ -81,13 +81,58 @@ test.each([[[]], [['--db', '2']]])('the command of get %j spares a later lease',
   expect([(await paste(stdout)).code, await held()]).toEqual([1, [1, 2, 3]]);
 });
 
-test("force takes the list's owner or token", async () => {
+test('--owner frees a list, and --token only the copy with that token', async () => {
   await hold([1, 2, 3]);
   expect([(await run('force', 'k', '--owner', rival)).code, await held()]).toEqual([1, [1, 2, 3]]);
   expect([(await run('force', 'k', '--owner', owner)).code, await held()]).toEqual([0, []]);
   await hold([1, 2, 3]);
   const reply = (await redis.call('KGET', 'k', 'OWNER', owner, 'DATABASES', 1, 2, 3)) as unknown[];
-  expect([(await run('force', 'k', '--token', `${reply[3]}`)).code, await held()]).toEqual([0, []]);
+  const { code, stderr } = await run('force', 'k', '--token', `${reply[3]}`);
+  expect([code, await held()]).toEqual([0, [1, 3]]);
+  expect([(await paste(stderr)).code, await held()]).toEqual([0, []]);
+});
+
+test("as in 0.6.0, the token of database 0 spares the owner's other leases", async () => {
+  await hold([1, 2, 0]);
+  const [, , , token] = (await redis.call('KGET', 'k')) as unknown[];
+  expect([(await run('force', 'k', '--token', `${token}`)).code, await held()]).toEqual([
+    0,
+    [1, 2],
+  ]);
+});
+
+test.each([
+  ['get', 0],
+  ['force', 1],
+])('%s frees neither of two lists, and prints a command for each lock', async (command, code) => {
+  await hold([1, 2, 3]);
+  await hold([4, 5, 6], rival);
+  await hold([9], 'cron');
+  expect(JSON.parse((await run('get', 'k', '--json')).stdout).locks).toHaveLength(3);
+  const result = await run(command, 'k');
+  expect([result.code, await held()]).toEqual([code, [1, 2, 3, 4, 5, 6, 9]]);
+  const left = [];
+  for (const line of result.stdout.match(/fencepost force .*/g) ?? []) {
+    await paste(line);
+    await paste(line);
+    left.push(await held());
+  }
+  expect(left).toEqual([[4, 5, 6, 9], [9], []]);
+});
+
+test('get names the other locks beside that of database 0', async () => {
+  await hold([0], rival);
+  await hold([1, 2, 3]);
+  await hold([9], 'cron');
+  expect((await run('get', 'k')).stderr).toMatch(
+    /databases 1, 2, 3; .*force.*\n.*database 9; .*--db 9/,
+  );
+});
+
+test('the members of a semaphore are one lock', async () => {
+  await hold([1, 2], owner, ['SADD', 'k']);
+  await hold([2, 3], rival, ['SADD', 'k']);
+  expect([(await run('force', 'k')).code, await held()]).toEqual([0, []]);
 });
 
 test.each([[Array<string>(3).fill('prodappserver01.example.com')], [[owner, rival, `${owner}0`]]])(
