@@ -26,7 +26,7 @@ import { renewRecord } from './redlock/vote-record.ts';
  *
  *   hook              called by          policy
  *   refuseToForward   the client's node  redlock: an old leader would count no votes
- *   runCommand        the leader         redlock: the port checks that a change names its owner
+ *   runCommand        the leader         redlock: the port refuses a release that checks no owner
  *     allCommands                          guard: repeats a careless change without its key
  *       and runScript                        redlock: runs the command on each view of its keys
  *   abortsRequest                        redlock: an error of the port undoes the whole request
@@ -70,6 +70,7 @@ export class Policies implements CommandHooks {
   readonly guard: Guard;
   readonly activity: LockDetails;
   readonly runScript = runScriptCountingVotes;
+  afterScriptCall: CommandHooks['afterScriptCall'] = undefined;
   /** Undefined in partition 0, and on a single node, where no request overtakes a delayed one. */
   readonly #writes: RecentWrites | undefined;
   #detector = new RedlockDetector();

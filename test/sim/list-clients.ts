@@ -1,3 +1,4 @@
+import { OWNER_NOT_NAMED } from '../../src/policies/redlock/port-refusals.ts';
 import type { Reply } from '../../src/resp/reply.ts';
 import { ClientConnection, type ConnectionOptions } from './client-connection.ts';
 import { check } from './violation.ts';
@@ -13,6 +14,11 @@ const ttlMs = 3_000;
 /** For so long after its first request, no lease of an attempt can have expired. */
 const trustedMicros = 2_000_000;
 const key = 'copied-lock';
+
+const blindRelease = "redis.call('exists', KEYS[1]) return redis.call('del', KEYS[1])";
+/** Its argument is the owner without the leading zeros. */
+const readingRelease = `if tonumber(redis.call('get', KEYS[1]) or 0) ~= tonumber(ARGV[1]) then
+  return 0 end return redis.call('del', KEYS[1])`;
 
 /** The workers of one lock, with the databases 1, 2, 3 and so on. Every attempt has a new owner. */
 export class DatabaseListClient {
@@ -126,6 +132,7 @@ export class PlainDelClient {
     const weaken = prng.pick([
       ['DEL', name],
       ['PEXPIRE', name, '1'],
+      ['EVAL', blindRelease, '1', name],
     ]);
     askAll(this.#list, ['SET', name, owner, 'NX', 'PX', `${ttlMs}`], (grants) => {
       if (countOf(grants, 'simple') < 2) return this.#release(name, owner, false);
@@ -144,7 +151,15 @@ export class PlainDelClient {
 
   #release(name: string, owner: string, isCertain: boolean): void {
     const { scheduler, prng } = this.#options;
-    askAll(this.#list, ['DELIFEQ', name, owner], (replies) => {
+    const release = prng.pick([
+      ['DELIFEQ', name, owner],
+      ['EVAL', readingRelease, '1', name, `${Number(owner)}`],
+    ]);
+    askAll(this.#list, release, (replies) => {
+      const isRefused = replies.some(
+        (it) => it?.kind === 'error' && it.text === OWNER_NOT_NAMED.text,
+      );
+      check(!isRefused, 'the port runs a release that checks its owner', () => name);
       prng.pick(this.#list).ask(['GET', name], (reply) => {
         const isReleased = isCertain && countOf(replies, 'integer') > 1;
         check(!isReleased || reply?.kind !== 'bulk', 'a released lock is free', () => name);

@@ -411,7 +411,7 @@ export class World {
             const refusal = /^(NOSCRIPT|LOCKED|TRYAGAIN the lock was not acquired)\b/;
             if (reply.kind !== 'error' || refusal.test(reply.text)) return;
             if (reply.text === OTHER_PORT.text && args[1]?.startsWith('claimed-')) return;
-            if (reply.text === OWNER_NOT_NAMED.text && args[1]?.startsWith('plainly-')) return;
+            if (reply.text === OWNER_NOT_NAMED.text && args.join().includes('plainly-')) return;
             if (this.late.followsHangUp(sent, reply)) return;
             check(
               !this.#wasFlawlessSince(readAtMicros),

@@ -38,8 +38,7 @@ export const OTHER_PORT = ownError(
 export const OWNER_NOT_NAMED = ownError(
   'unsupported',
   "ERR on the Redlock port, a request that ends or shortens a list's lease must name its owner, " +
-    "so the lock stays held; release with a script that gets the lock's whole value as an " +
-    `argument, or ${USE_DATABASES}`,
+    `so the lock stays held; release with a script that compares the owner, or ${USE_DATABASES}`,
 );
 
 export const FLUSHES_LIST = ownError(

@@ -1,39 +1,29 @@
 import type { ByteString } from '../../base/byte-string.ts';
 import { limits } from '../../base/limits.ts';
 import { redlockPortVersion } from '../../base/versions.ts';
-import type { PartitionCommand } from '../../commands/command.ts';
+import { type Command, keysOf, type PartitionCommand } from '../../commands/command.ts';
 import type { Work } from '../../commands/connection/work.ts';
+import type { KeyContext } from '../../commands/context.ts';
 import { digestOf } from '../../commands/keys/set-options.ts';
 import { collectionOf } from '../../keyspace/collections/packed.ts';
-import { isKeyEffect, keyOf } from '../../keyspace/effect.ts';
 import { hasImpliedExpiry, isAcquired } from '../../keyspace/grant.ts';
 import { changesOf, isShortened, type KeyChange } from '../../keyspace/key-changes.ts';
-import type { Keyspace } from '../../keyspace/keyspace.ts';
 import { type Lease, NEVER, type Place } from '../../keyspace/lease.ts';
 import { type ErrorReply, ownError, type Reply } from '../../resp/reply.ts';
-import type { PolicyContext } from '../context.ts';
-import { hasOwnerLength, isHeldBy, mayBeUnique } from './levels.ts';
+import { hasOwnerLength, isHeldBy } from './levels.ts';
 import { FLUSHES_LIST, OWNER_NOT_NAMED } from './port-refusals.ts';
 import { idOf } from './vote-mask.ts';
 import { hasListLease, isHeldByList } from './vote-record.ts';
 
 /*
- * The Redlock port refuses a command that would end or shorten a list's lease without naming its
- * owner, because no votes can be counted for it.
+ * The Redlock port refuses a request that would end or shorten a list's lease, whoever holds it.
  *
  * Suppose that worker A releases with a plain DEL to each node. On separate servers, each DEL
  * removes A's own copy. Here the first one would end the only lease, worker B would take the lock,
  * and A's second DEL would end B's lease.
- *
- * A command is judged by its changes, so that the rule covers scripts and every other command.
  */
 
-interface PortCall {
-  readonly command: PartitionCommand;
-  readonly args: readonly ByteString[];
-  /** The keys that its transaction watches. The client may have compared their owners itself. */
-  readonly watched?: readonly Place[] | undefined;
-}
+type Args = readonly ByteString[];
 
 const OLD_LEADER = ownError(
   'unsupported',
@@ -55,59 +45,56 @@ export function refuseToForward(
 
 /** Runs a command. The caller must roll the request back if `isPortRefusal` accepts the reply. */
 export function runCommand(
-  context: PolicyContext,
+  context: KeyContext,
   command: PartitionCommand,
   args: readonly ByteString[],
   watched?: readonly Place[],
 ): Reply {
   if (context.caller.usesRedlockPort !== true) return command.execute(context, args);
-  return runOnRedlockPort(context, { command, args, watched });
+  return runOnRedlockPort(context, command, args, watched);
 }
 
-function runOnRedlockPort(context: PolicyContext, call: PortCall): Reply {
-  const { keyspace, meter } = context;
+function runOnRedlockPort(
+  context: KeyContext,
+  command: PartitionCommand,
+  args: Args,
+  watched: readonly Place[] = [],
+): Reply {
+  const { keyspace, meter, hooks } = context;
   const { effectCount } = keyspace;
   let flushesList = false;
+  let checks: OwnerChecks | undefined;
   let reply: Reply;
   // A flush also deletes the votes, so it can't be judged afterwards.
   keyspace.beforeFlush = (db) => {
     flushesList ||= hasListLease(keyspace, db, meter);
   };
+  if (hooks)
+    hooks.afterScriptCall = (...call) => {
+      checks ??= new OwnerChecks();
+      checks.note(...call);
+    };
   try {
-    reply = call.command.execute(context, call.args);
+    reply = command.execute(context, args);
   } finally {
     keyspace.beforeFlush = undefined;
+    if (hooks) hooks.afterScriptCall = undefined;
   }
   if (flushesList) return FLUSHES_LIST;
-  return weakensUnnamedList(context, call, effectCount) ? OWNER_NOT_NAMED : reply;
-}
-
-function weakensUnnamedList(context: PolicyContext, call: PortCall, firstEffect: number): boolean {
-  const { keyspace, meta, meter } = context;
-  if (changesOnlyNamed(keyspace, call, firstEffect)) return false;
-  const changes = changesOf(keyspace, firstEffect);
-  if (isScriptOfHolder(context, call, changes)) return false;
-  const { args, watched = [] } = call;
-  const named = new Set(args);
-  const source = sourceOf(call, meta);
-  // `DELEX key IFDEQ digest` compares the owner too, and so may the text of a script.
-  const isNamed = (owner: ByteString): boolean =>
-    named.has(owner) || named.has(digestOf(owner, meter)) || source.includes(owner);
-  const unnamed = changes.filter((change) => {
-    const { before } = change;
-    if (before === undefined) return false;
-    if (before.type === 'zset' && isScriptOfRival(call, source, change)) return false;
-    const owners = weakenedOwners(before, change);
-    meter.step(owners.length);
-    return owners.some((owner) => isHeldByList(keyspace, before, owner) && !isNamed(owner));
-  });
-  if (unnamed.length === 0) return false;
-  const chosen = new Set([...watched, ...forcedKeys(keyspace, firstEffect)].map(idOf));
-  return unnamed.some((change) => !chosen.has(idOf(change)));
+  if (changesOnlyNamed(context, args, effectCount)) return reply;
+  checks ??= new OwnerChecks();
+  checks.note(context, command, args, effectCount);
+  const changes = changesOf(keyspace, effectCount);
+  // A client that watches a key may have compared the owner itself.
+  const compared = new Set(watched.map(idOf));
+  const isBlind = changes.some((it) => !compared.has(idOf(it)) && checks?.isBlind(context, it));
+  if (isBlind && command.group === 'scripting' && checks.isScriptOfHolder(context, args, changes))
+    return reply;
+  return isBlind ? OWNER_NOT_NAMED : reply;
 }
 
 /** Spares the usual request the search: it changes no string but those of its own owner. */
-function changesOnlyNamed(keyspace: Keyspace, { args }: PortCall, firstEffect: number): boolean {
+function changesOnlyNamed({ keyspace }: KeyContext, args: Args, firstEffect: number): boolean {
   if (args.length > limits.ownerArgumentCountMax) return false;
   for (let at = firstEffect; at < keyspace.effectCount; at += 1) {
     const before = keyspace.leaseBefore(at);
@@ -117,63 +104,115 @@ function changesOnlyNamed(keyspace: Keyspace, { args }: PortCall, firstEffect: n
   return true;
 }
 
-/**
- * Returns whether a script names a holder of its first key. Such a script may also delete the data
- * about its lock in further keys, or set the expiry that the members of a sorted set share.
- */
-function isScriptOfHolder(
-  { keyspace, db }: PolicyContext,
-  call: PortCall,
-  changes: readonly KeyChange[],
-): boolean {
-  const [, , , key = ''] = call.args;
-  const change = changes.find((each) => each.db === db && each.key === key);
-  const before = change === undefined ? keyspace.findStored(db, key) : change.before;
-  return ownersOf(call).some((owner) => isHeldBy(before, owner));
+/** The checks that the commands of one request have made. A script's time limit bounds them. */
+class OwnerChecks {
+  /** The commands' arguments, and the owners that they have forced or pruned. */
+  readonly #named = new Set<ByteString>();
+  /** Each key as it was when the script first read, joined or counted it. */
+  readonly #seen: Record<Look, Map<ByteString, Lease>> = {
+    read: new Map(),
+    join: new Map(),
+    count: new Map(),
+  };
+
+  note(
+    { keyspace, db, meter }: KeyContext,
+    command: Command,
+    args: Args,
+    firstEffect: number,
+  ): void {
+    for (const arg of args) if (hasOwnerLength(arg)) this.#named.add(arg);
+    if (command.purpose === 'force' || prunes(command, args)) {
+      const owners = changesOf(keyspace, firstEffect).flatMap(weakenedOwners);
+      meter.step(owners.length);
+      for (const owner of owners) this.#named.add(owner);
+    }
+    const look = findLook(command);
+    if (look === undefined) return;
+    for (const key of keysOf(command, args) ?? []) {
+      const lease = keyspace.findStored(db, key);
+      if (lease && !this.#seen[look].has(idOf(lease))) this.#seen[look].set(idOf(lease), lease);
+    }
+  }
+
+  /** A holder's script may also delete the data about its lock in further keys. */
+  isScriptOfHolder(
+    { keyspace, db, meter }: KeyContext,
+    args: Args,
+    changes: readonly KeyChange[],
+  ): boolean {
+    const [, , , key = '', ...values] = args;
+    const before = new Map(changes.map((change) => [idOf(change), change.before]));
+    const owners = values.filter(hasOwnerLength);
+    return [{ db, key }, ...this.#seen.read.values()].some((at) => {
+      const lease = before.has(idOf(at))
+        ? before.get(idOf(at))
+        : keyspace.findStored(at.db, at.key);
+      meter.step(owners.length);
+      return owners.some((owner) => isHeldBy(lease, owner));
+    });
+  }
+
+  /** Returns whether the change weakens the hold of a list that the request hasn't checked. */
+  isBlind({ keyspace, meter }: KeyContext, change: KeyChange): boolean {
+    const { before, after } = change;
+    const owners = weakenedOwners(change);
+    meter.step(owners.length);
+    return owners.some((owner) => {
+      if (before === undefined || !isHeldByList(keyspace, before, owner)) return false;
+      if (this.#named.has(owner) || this.#named.has(digestOf(owner, meter))) return false;
+      // A look that follows the damage, as in DEL and then GET, has checked nothing.
+      const saw = (look: Look): boolean => {
+        const seen = this.#seen[look].get(idOf(change));
+        return isHeldBy(seen, owner) && !endsSooner({ ...change, after: seen });
+      };
+      // A semaphore sets the expiry that all members share, and a new member may trim the set.
+      const keepsSet =
+        (saw('count') && isHeldBy(after, owner)) || (saw('join') && after?.type === 'zset');
+      return !saw('read') && !keepsSet;
+    });
+  }
 }
 
-/**
- * Returns whether a script asks to join a sorted set. Symfony and semaphores remove the expired
- * members first, even if they then fail.
- */
-function isScriptOfRival(call: PortCall, source: ByteString, { after }: KeyChange): boolean {
-  const owners = ownersOf(call);
-  const hasJoined = after?.type === 'zset' && owners.some((owner) => isHeldBy(after, owner));
-  return hasJoined || (owners.some(mayBeUnique) && /rangebyscore/i.test(source));
+type Look = 'read' | 'join' | 'count';
+
+/** EXISTS, PTTL and STRLEN don't show who holds a key. */
+function findLook({ name, flags, keyUse, group }: Command): Look | undefined {
+  if (name === 'zadd') return 'join';
+  if (name === 'zcard') return 'count';
+  const showsContent = flags.includes('readonly') && keyUse !== 'RO' && group !== 'generic';
+  return showsContent || name === 'getex' ? 'read' : undefined;
+}
+
+/** A range that covers every deadline, such as `0 +inf`, is just a DEL. */
+function prunes({ name }: Command, [, , min = '', max = '']: Args): boolean {
+  return name === 'zremrangebyscore' && (!/inf/i.test(max) || Number(min.replace('(', '')) > 0);
 }
 
 /** Returns the owners that the change has removed, or whose lease it has shortened. */
-function weakenedOwners(before: Lease, change: KeyChange): readonly ByteString[] {
-  // SETNX leaves the expiry to a later PEXPIRE. Refusing that would leave the lock forever.
-  const hadExpiry = before.expiresAtMs !== NEVER && !hasImpliedExpiry(before);
-  const isShorter = hadExpiry && isShortened(change);
-  const isWeakened = (owner: ByteString): boolean => isShorter || !isHeldBy(change.after, owner);
-  // A value that a script has stored unconditionally gets votes too, but it is no lock.
-  if (before.type === 'string') return isAcquired(before) ? [before.value].filter(isWeakened) : [];
-  if (before.type !== 'zset') return [];
-  if (!isShorter && change.elements !== undefined) return change.elements.before.filter(isWeakened);
-  const members = collectionOf(before).slice();
-  return members.map(({ name }) => name).filter(isWeakened);
+function weakenedOwners(change: KeyChange): Args {
+  const { before, after, elements } = change;
+  const isShorter = endsSooner(change);
+  // A value that was stored unconditionally is no lock, and `SET job done` keeps the key taken.
+  if (before?.type === 'string')
+    return isAcquired(before) && (isShorter || after?.type !== 'string') ? [before.value] : [];
+  if (before?.type !== 'zset') return [];
+  const names =
+    elements && !isShorter
+      ? elements.before
+      : collectionOf(before)
+          .slice()
+          .map(({ name }) => name);
+  return names.filter((owner) => isShorter || !isHeldBy(after, owner));
 }
 
-/** Returns a script's possible owners. Some libraries pass theirs as a further key. */
-function ownersOf({ command, args }: PortCall): readonly ByteString[] {
-  return command.group === 'scripting' ? args.slice(4).filter(hasOwnerLength) : [];
-}
-
-function sourceOf({ command, args: [, script = ''] }: PortCall, meta: Keyspace): ByteString {
-  return command.group === 'scripting' ? (meta.findScript(script) ?? script) : '';
-}
-
-/** Returns the keys of KFORCE, whose effect `force` precedes its change. */
-function forcedKeys({ effects }: Keyspace, firstEffect: number): readonly Place[] {
-  const forced: Place[] = [];
-  let isForced = false;
-  for (const effect of effects.slice(firstEffect)) {
-    if (effect.kind === 'force') isForced = true;
-    if (!isForced || !isKeyEffect(effect)) continue;
-    forced.push(keyOf(effect));
-    isForced = false;
-  }
-  return forced;
+/** SETNX leaves the first expiry to a later PEXPIRE. Refusing that would leave the lock forever. */
+function endsSooner(change: KeyChange): boolean {
+  const { before } = change;
+  return (
+    before !== undefined &&
+    before.expiresAtMs !== NEVER &&
+    !hasImpliedExpiry(before) &&
+    isShortened(change)
+  );
 }

@@ -39,11 +39,19 @@ const anyType = [
   'PEXPIRE k 1000',
   'EXPIRE k 0',
   'EXPIREAT k 1',
-  'SET k free',
-  `SET k ${rival} XX PX 90000`,
-  'MSET k free',
+  'SET k done XX PX 1000',
   'RENAME k moved',
-  'RENAME other k',
+  ...[
+    "redis.call('exists', 'k') redis.call('pttl', 'k') redis.call('type', 'k')",
+    "redis.call('get', 'other')",
+    "redis.pcall('hget', 'k', 'owner')",
+    "redis.call('set', 'k', ARGV[1], 'nx')",
+    "redis.call('set', 'k', ARGV[1]) redis.call('get', 'k')",
+    "redis.call('select', 1) redis.call('get', 'k') redis.call('select', 0)",
+    `--[[ zremrangebyscore ${owner} ]]`,
+  ].map((start) => script(`${start} return redis.call('del', 'k')`, rival)),
+  script("redis.call('pexpire', 'k', 1) return redis.call('kget', 'k')"),
+  script("redis.call('persist', 'k') redis.call('pexpire', 'k', 1)"),
   'FLUSHDB',
   'FLUSHALL',
   [
@@ -58,16 +66,18 @@ const anyType = [
   script("redis.call('set', 'new', 1) return redis.call('del', 'k')"),
   script("redis.call('set', 'new', 1) redis.pcall('flushdb')"),
 ];
-const strings = [
-  script("return redis.call('set', 'k', ARGV[1])", rival),
-  'GETDEL k',
-  'GETEX k PX 5',
-  'GETSET k x',
-  'APPEND k x',
-  'DELEX k IFNE x',
-];
+const strings = ['GETDEL k', script("redis.call('getdel', 'k')"), 'GETEX k PX 5', 'DELEX k IFNE x'];
 const sets = [
-  script("redis.call('zremrangebyscore', 'k', 0, ARGV[1])", '1798761600000'),
+  ...[
+    "redis.call('del', 'k')",
+    "redis.call('pexpire', 'k', 1)",
+    "redis.call('zcard', 'k') redis.call('del', 'k')",
+    "redis.call('zcard', 'k') redis.call('zpopmin', 'k')",
+    "redis.call('del', 'k') redis.call('zadd', 'k', 1, ARGV[1])",
+    "redis.call('zadd', 'k', 1, ARGV[1]) redis.call('del', 'k')",
+  ].map((end) => script(`redis.call('zremrangebyscore', 'k', 0, 4) ${end}`, rival)),
+  'SET k free',
+  'RENAME other k',
   'ZPOPMIN k',
   'BZPOPMIN k 1',
   'ZREMRANGEBYSCORE k -inf +inf',
@@ -86,6 +96,76 @@ test.each([
     for (const reply of sendAll('MULTI', 'INCR n', line, 'EXEC')) expect(reply).toMatch(ABORTED);
     expect(state(), `${line}`).toEqual(before);
   }
+});
+
+test('a read permits nothing in a later command', () => {
+  const { send, sendAll } = start();
+  sendAll(setNx);
+  for (const read of ['GET k', script("return redis.call('get', 'k')")]) {
+    expect(send('R1', read, 'DEL k')).toMatch(REFUSED);
+    expect(send('R1', 'MULTI', read, 'DEL k', 'EXEC')).toMatch(ABORTED);
+  }
+});
+
+describe('the safe programs of 0.6.0 and 0.7.0 keep working', () => {
+  test.each([
+    "if cjson.decode(redis.call('get', 'k') or '{}').id == ARGV[1] then",
+    "if string.find(redis.call('mget', 'j', 'k')[2] or '', ARGV[1], 1, true) then",
+    "if redis.call('getrange', 'k', 7, -3) == ARGV[1] then",
+    "if redis.call('get', 'holder') == ARGV[1] then",
+    "if redis.call('delifeq', 'k', cjson.encode({ id = ARGV[1] })) == 1 then",
+  ])('a release of a JSON value: %s', (condition) => {
+    const { send, sendAll, isHeld } = start();
+    sendAll(`SET k {"id":"${owner}"} NX PX 60000`, `SET holder ${owner}`);
+    const release = `${condition} redis.call('del', 'k') return 1 end return 0`;
+    expect([send('R1', script(release, rival)), isHeld()]).toEqual([0, true]);
+    expect([send('R1', script(release, owner)), isHeld()]).toEqual([1, false]);
+  });
+
+  test('a waiting writer replaces its mark with a shorter lease', () => {
+    const { sendAll } = start();
+    sendAll(`SET k ${owner}_WAITING NX PX 60000`);
+    const take = `local seen = redis.call('get', 'k')
+      if seen and seen ~= ARGV[1] .. '_WAITING' then return 0 end
+      redis.call('set', 'k', ARGV[1], 'px', 30000) return 1`;
+    expect(sendAll(script(take, owner))).toEqual([1, 1, 1]);
+  });
+
+  test.each(['XX', 'XX KEEPTTL', 'EX 86400'])('SET k done %s keeps a job claimed', (options) => {
+    const { sendAll } = start();
+    expect(sendAll(setNx)).toEqual(['OK', 'OK', 'OK']);
+    expect(sendAll(`SET k done ${options}`)).toEqual(['OK', 'OK', 'OK']);
+    expect(sendAll(`SET k ${rival} NX PX 60000`)).toEqual([null, null, null]);
+  });
+
+  test.each<[Line, string[]]>([
+    ['ZREMRANGEBYSCORE k -inf 9', []],
+    [script("redis.call('zremrangebyscore', 'k', '-inf', 9) return redis.call('zcard', 'k')"), []],
+    [
+      script("if redis.call('zcount', 'k', 9, 'inf') == 0 then return redis.call('del', 'k') end"),
+      [],
+    ],
+    [
+      script(
+        "return redis.call('zrem', 'k', ARGV[1] .. ARGV[2])",
+        owner.slice(0, 5),
+        owner.slice(5),
+      ),
+      [],
+    ],
+    [script("redis.call('zcard', 'k') return redis.call('pexpire', 'k', 50000)", rival), [owner]],
+    [
+      script(
+        "redis.call('zadd', 'k', 9, ARGV[1]) return redis.call('zremrangebyrank', 'k', 0, -2)",
+        rival,
+      ),
+      [rival],
+    ],
+  ])('a sorted set: %s', (line, members) => {
+    const { send, sendAll } = start();
+    sendAll(join(owner));
+    expect([send('R1', line), send('C1', 'ZRANGE k 0 -1')]).toEqual([expect.any(Number), members]);
+  });
 });
 
 test('the refusal outlasts the first record of the votes, and their leader', () => {
