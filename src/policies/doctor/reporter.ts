@@ -181,7 +181,8 @@ export class Reporter {
     if (recent.findMark(lease) === 'no-quorum') return;
     recent.mark(lease, 'no-quorum');
     const story = redlockStory(this.#request.sender, problem);
-    const details = { remedy: redlockRemedy(report), isPossible: problem === 'same-node' };
+    const isPossible = problem === 'same-node' || problem === 'hash';
+    const details = { remedy: redlockRemedy(report), isPossible };
     const finding = this.#finding('redlock-without-quorum', lease, story, details);
     this.#note(lease, { finding });
   }

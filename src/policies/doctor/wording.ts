@@ -22,7 +22,7 @@ export type Story = readonly ByteString[];
 export type Action = Change | 'check';
 
 /** Why the requests of a Redlock library got no votes. */
-export type RedlockProblem = 'client-port' | 'short-owner' | 'same-node';
+export type RedlockProblem = 'client-port' | 'short-owner' | 'same-node' | 'hash';
 
 export interface RedlockReport {
   readonly lease: Lease;
@@ -290,6 +290,7 @@ const redlockFaults: Readonly<Record<RedlockProblem, string>> = {
   'client-port': 'through the client ports of several nodes with one owner',
   'short-owner': 'through several nodes with an owner that --unique-owners ignores',
   'same-node': 'several times through one node with the same owner',
+  hash: 'through several nodes with one owner in a hash',
 };
 
 export function redlockStory(client: Sender, problem: RedlockProblem): Story {
@@ -316,6 +317,7 @@ export function redlockRemedy({ problem, addresses }: Omit<RedlockReport, 'lease
       'give it random owners: --unique-owners ignores numbers, and values of fewer than ' +
       `${limits.uniqueOwnerBytesMin} bytes`,
     'same-node': 'list each node only once',
+    hash: 'give it one address, because a list cannot release a lock in a hash, as in MediaWiki',
   };
   const databases = `Alternatively, stop all its workers, and ${databasesAdvice}.`;
   const others = 'Any other program needs no change. See docs/use/redlock.md.';

@@ -9,6 +9,7 @@ import type { Lease } from '../../keyspace/lease.ts';
 import type { Reply } from '../../resp/reply.ts';
 import type { PolicyContext } from '../context.ts';
 import { type Copies, sameAttemptMs } from '../doctor/copies.ts';
+import { HashLists } from '../doctor/hash-lists.ts';
 import { looksLikeData } from '../doctor/owners.ts';
 import type { RedlockProblem, RedlockReport } from '../doctor/wording.ts';
 import { isHeldBy, mayBeUnique } from './levels.ts';
@@ -36,6 +37,7 @@ interface Repeat {
 export class RedlockDetector {
   /** The last such request for each lock. */
   readonly #repeats = new RecentMap<ByteString, Repeat>(limits.refusedLockCountMax);
+  readonly #hashLists = new HashLists();
 
   /** Called after each command. Returns the lock and the problem, if there is one. */
   check(
@@ -49,6 +51,8 @@ export class RedlockDetector {
     const { keyspace, caller, db, nodeId, server } = context;
     const keyAt = keyPositions.get(commandName);
     if (keyAt === undefined) return undefined;
+    const hashList = commandName !== 'set' && this.#hashLists.check(context, args, firstEffect);
+    if (hashList) return hashList;
     const isRefused = keyspace.effectCount === firstEffect;
     if (isRefused ? !mayBeRefusal(reply) : !mayBeRepeat(context, firstEffect)) return undefined;
     const key = args[keyAt] ?? '';

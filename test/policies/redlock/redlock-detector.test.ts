@@ -13,7 +13,7 @@ const script =
 
 /** Returns the reports of all nodes. */
 function reportsOf(cluster: SmallCluster): readonly string[] {
-  const problems = ['client-port', 'short-owner', 'same-node'] as const;
+  const problems = ['client-port', 'short-owner', 'same-node', 'hash'] as const;
   const events = cluster.nodes.flatMap(({ log }) => log.doctorEvents);
   return events.flatMap(({ finding }) => {
     const problem = problems.find(
@@ -57,6 +57,27 @@ describe('a Redlock library with several addresses of a cluster is reported', ()
       cluster.settle();
     }
     expect(reportsOf(cluster)).toEqual(['redlock: k client-port']);
+  });
+});
+
+describe.each(['open', 'openRedlockPort'] as const)('a hash lock, with %s', (open) => {
+  const renew = "redis.call('expire', 'k', 7200)";
+  const take = `redis.call('hset', 'k', 'EX:' .. ARGV[1], 9) ${renew}`;
+  const enter = `redis.call('hincrby', 'k', ARGV[1], 1) ${renew}`;
+  test.each([
+    ['is reported if a list takes it', [take, take], [1, 3], ['redlock: k hash']],
+    ['may be taken again through its node', [take, take], [1, 1], []],
+    ['may be renewed through another node', [take, renew], [1, 3], []],
+    ['may be reentered through another node', [enter, enter], [1, 3], []],
+  ])('%s', (_, scripts, ids, reports) => {
+    const cluster = new SmallCluster().lead(2);
+    for (const [at, id] of ids.entries()) {
+      const client = cluster.node(id)[open]();
+      client.run('EVAL', scripts[at] ?? '', '1', 'locks:EX:k', '9f2c4e0a7b1d5c3e8a60');
+      cluster.settle();
+      cluster.run(100);
+    }
+    expect(reportsOf(cluster)).toEqual(reports);
   });
 });
 
