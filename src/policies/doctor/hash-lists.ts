@@ -24,9 +24,10 @@ export class HashLists {
     args: readonly ByteString[],
     firstEffect: number,
   ): RedlockReport | undefined {
-    const last = keyspace.effectCount > firstEffect ? keyspace.effects.at(-1) : undefined;
-    if (nodeId === 0 || last === undefined || !isKeyEffect(last)) return undefined;
-    if (keyspace.leaseBefore(keyspace.effectCount - 1)?.type !== 'hash') return undefined;
+    const at = keyspace.effectCount - 1;
+    if (at < firstEffect || keyspace.leaseBefore(at)?.type !== 'hash') return undefined;
+    const last = keyspace.effects[at];
+    if (last === undefined || !isKeyEffect(last)) return undefined;
     const { db, key } = keyOf(last);
     const lease = keyspace.findStored(db, key);
     if (lease === undefined || lease.value.length > limits.lockBytesMax) return undefined;

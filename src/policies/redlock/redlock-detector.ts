@@ -51,7 +51,7 @@ export class RedlockDetector {
     const { keyspace, caller, db, nodeId, server } = context;
     const keyAt = keyPositions.get(commandName);
     if (keyAt === undefined) return undefined;
-    const hashList = commandName !== 'set' && this.#hashLists.check(context, args, firstEffect);
+    const hashList = nodeId !== 0 && this.#hashLists.check(context, args, firstEffect);
     if (hashList) return hashList;
     const isRefused = keyspace.effectCount === firstEffect;
     if (isRefused ? !mayBeRefusal(reply) : !mayBeRepeat(context, firstEffect)) return undefined;
