@@ -86,7 +86,7 @@ describe.skipIf(targetKind !== 'fencepost')('the doctor', () => {
     await scene.take(await open(scene, 'correct', {}), longTtlMs);
     expect(await late.release()).toBe(false);
     expect(await scene.findings()).toMatchObject([
-      { kind: 'late-holder', clientName: 'broken', overlaps: 1, isSerious: true },
+      { kind: 'late-holder', clientName: 'broken', overlaps: 0, isSerious: false },
     ]);
   });
 

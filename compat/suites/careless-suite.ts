@@ -60,7 +60,7 @@ interface Setup {
   readonly victimName: string;
   /** Whether the server can tell the workers apart, by their names or their connections. */
   readonly areDistinct: boolean;
-  /** Whether a release has the name or the connection of its lease. A shared host is no proof. */
+  /** Whether the workers are certainly different clients. A connection is no proof. */
   readonly isProvable: boolean;
 }
 
@@ -73,7 +73,7 @@ export function describeCarelessClient(client: LockClient, options: CarelessOpti
       const hasDifferentNames = lateName !== victimName;
       const areDistinct =
         hasDifferentNames || (clientNames.length > 1 && options.isPooled !== true);
-      const isProvable = clientNames[0] !== undefined || options.isPooled !== true;
+      const isProvable = hasDifferentNames;
 
       function check(name: string, guarding: Guarding, run: (setup: Setup) => Promise<void>): void {
         test(name, async () => {
@@ -165,7 +165,7 @@ async function namesCascade(setup: Setup): Promise<void> {
   expect((await observe(setup)).owner, 'the owner after the second release').toBeNull();
   await last.release();
   const findings = await scene.findings();
-  // The surplus release of a single client proves an overlap, but not which lease each one ended.
+  // The surplus release of a single client suggests an overlap, but not which lease each one ended.
   const named = findings.filter(({ kind }) => !areDistinct || kind === 'lock-taken-away');
   expect(namesIn(named)).toEqual(new Set([lateName, victimName]));
   expect(findings[0]).toMatchObject({ key, isSerious: isProvable, guarded: 0 });
@@ -185,7 +185,7 @@ async function keepsLeases(setup: Setup): Promise<void> {
   expect((await observe(setup)).owner, 'the owner after the next release').toBeNull();
   const findings = await scene.findings();
   expect(namesIn(findings)).toEqual(new Set([lateName]));
-  expect(findings[0]).toMatchObject({ key, isSerious: true, guarded: 1 });
+  expect(findings[0]).toMatchObject({ key, isSerious: false, guarded: 1 });
 }
 
 async function appliesExtension(setup: Setup): Promise<void> {
@@ -195,7 +195,7 @@ async function appliesExtension(setup: Setup): Promise<void> {
 }
 
 async function blocksExtension(setup: Setup): Promise<void> {
-  const { lateName, victimName } = setup;
+  const { lateName } = setup;
   const { late, next } = await overtake(setup);
   const before = await observe(setup);
   // The guard refuses a SET with an error, which libraries wrap in their own.
@@ -205,8 +205,7 @@ async function blocksExtension(setup: Setup): Promise<void> {
   await next.release();
   expect((await observe(setup)).owner, 'the owner after its own release').toBeNull();
   expect(await setup.scene.findings()).toMatchObject([
-    // Unnamed connections of one host may be a pool, and only a release can be one too many.
-    { clientName: lateName, isSerious: lateName !== victimName, guarded: 1 },
+    { clientName: lateName, isSerious: false, guarded: 1 },
   ]);
 }
 

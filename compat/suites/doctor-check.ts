@@ -51,7 +51,9 @@ export async function runWithDoctor<Context extends Examined>(
   const messages = falseAlarms.map(({ message }) => message).join(' ');
   expect(falseAlarms, `false alarms of the doctor: ${messages}`).toEqual([]);
   if (check.hasLateHolder === true && client.hidesLateHolder !== true) {
-    expect(findings, 'the findings').toMatchObject([{ kind: 'late-holder', isSerious: true }]);
+    // A client that compares the owner itself, as after WATCH, never names it in a late request.
+    const isSerious = findings[0]?.message.includes('checked the owner') !== true;
+    expect(findings, 'the findings').toMatchObject([{ kind: 'late-holder', isSerious }]);
   }
 }
 

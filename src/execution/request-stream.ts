@@ -105,6 +105,7 @@ export class RequestStream {
     }
     const request = new ReceivedRequest(received, this.#context, this.#unlogged);
     request.deadlineMs = this.#options.clock.nowMs + limits.leaderWaitMs;
+    request.delay.earliestMs = this.#options.turn.horizon.sockets.readMs - received.waitedMs;
     let chain =
       previousId === 0
         ? undefined

@@ -265,6 +265,10 @@ export class Partition {
     return this.#held.count;
   }
 
+  get monotonicMs(): number {
+    return this.#monotonicMs;
+  }
+
   /**
    * Sets the time. This never changes `ready`, because it is called before every command, after the
    * caller has checked that this replica leads.

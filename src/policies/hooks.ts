@@ -142,7 +142,7 @@ export class Policies implements CommandHooks {
         )
       : undefined;
     this.#dryRun ??= new DryRun(context);
-    this.doctor.examine(this.#keyspace, work, this.#dryRun, report);
+    this.doctor.examine(this.#keyspace, work, request.delay.earliestMs, this.#dryRun, report);
   }
 
   /** Called once the run of a request is final. */

@@ -68,6 +68,7 @@ const request: fc.Arbitrary<PeerRequest> = fc
     partition: count,
     term: count,
     isSlow: fc.boolean(),
+    waitedMs: fc.constantFrom(0, 200, 30_000, 3_600_000),
     scriptsIndex: count,
     sequence: fc.record({
       previousId: fc.nat(100_000),
@@ -139,12 +140,15 @@ test('a request has the bytes that a node of 0.5.0 expects, and its own are unde
     partition: 1,
     term: 2,
     isSlow: false,
+    waitedMs: 0,
     scriptsIndex: 3,
     sequence: { previousId: 6, oldestId: 5, isBarrier: true },
     ticket: undefined,
     work: { kind: 'read-index' },
   };
   expect(encodeRequest(barrier).toString('hex')).toBe('01610701020403010207');
+  // A wait changes only flags that earlier releases ignore.
+  expect(encodeRequest({ ...barrier, waitedMs: 1e9 }).toString('hex')).toBe('0161070102e403010207');
   expect(decodeRequest(Buffer.from('01610701020e03010207', 'hex'))).toEqual(barrier);
 });
 
@@ -255,6 +259,7 @@ test('one large message does not enlarge the encoders permanently', async () => 
         sequence: { previousId: 0, oldestId: 1, isBarrier: false },
         ticket: undefined,
         isSlow: false,
+        waitedMs: 0,
         scriptsIndex: 0,
         work,
       });

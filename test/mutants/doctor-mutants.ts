@@ -110,10 +110,10 @@ export const doctorMutants: readonly Mutant[] = [
     }),
     seed: 6,
   },
-  mutant('guess-is-serious', 'sharing a host counts as proof', {
+  mutant('guess-is-serious', 'every suspicion counts as proof', {
     file: 'src/policies/doctor/suspicion.ts',
-    from: '{ lapse, isProven: false }',
-    to: '{ lapse, isProven: true }',
+    from: 'isProven: isLateHolder && isRemoved && isOtherClient',
+    to: 'isProven: true',
   }),
   mutant('overlap-without-successor', 'every late holder counts as an overlap', {
     file: reporter,

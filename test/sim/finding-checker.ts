@@ -171,9 +171,7 @@ export class FindingChecker {
     const hasSuccessor = versions.slice(at + 1).some(isOther);
     check(hasSuccessor || !finding.isOverlap, 'an overlap had a second holder', describe);
 
-    // The holder's release proves a blocked request that has already been answered.
-    const isProvenLater = finding.isGuarded && finding.isRepeated === true;
-    const requests = this.#findRequests(finding, owners, isProvenLater ? 0 : appendedAtMicros);
+    const requests = this.#findRequests(finding, owners, appendedAtMicros);
     check(requests.length > 0, 'a late holder has sent a request', describe);
     if (!isExpired) return;
     const { timeMs, term, appendedAtMicros: fromMicros } = findStart(versions, hold) ?? last;

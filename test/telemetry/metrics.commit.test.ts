@@ -166,10 +166,10 @@ test('findings and withheld changes are counted from 0, also in INFO', async () 
     'fencepost_doctor_findings_total{kind="mixed-databases"}': 0,
     'fencepost_doctor_findings_total{kind="lock-taken-away"}': 1,
     fencepost_doctor_redlock_lists_total: 0,
-    fencepost_doctor_serious_findings_total: 2,
+    fencepost_doctor_serious_findings_total: 1,
     fencepost_guard_withheld_total: 1,
   });
-  expect(info).toContain('doctor_findings:3\r\ndoctor_serious_findings:2\r\nguard_withheld:1\r\n');
+  expect(info).toContain('doctor_findings:3\r\ndoctor_serious_findings:1\r\nguard_withheld:1\r\n');
 });
 
 test('the start time is the same in every scrape', async () => {

@@ -21,8 +21,9 @@ export type ClientWork = { readonly caller: Holder } & (
 /** What a call would have done to a lease that has ended. */
 export type Intent = 'acquire' | 'release' | 'extend' | 'nothing';
 
-/** The functions of the examination that need the commands themselves. */
+/** The functions of the examination that need the commands or the node's clock. */
 export interface CommandRunner {
+  msSince(monotonicMs: number): number;
   purposeOf(call: Call): Purpose;
   keysOf(call: Call): readonly ByteString[];
   /** Finds out what the call would have done to these leases; see `policies/doctor/dry-run.ts`. */

@@ -136,11 +136,12 @@ export class Doctor implements LockWatcher, DoctorState {
   examine(
     keyspace: Keyspace,
     work: ClientWork,
+    earliestMs: number,
     runner: CommandRunner,
     redlock?: RedlockReport,
   ): void {
     if (work.caller.peerAddress === '') return;
-    new Examination(this, keyspace, work, runner).run(redlock);
+    new Examination(this, keyspace, work, earliestMs, runner).run(redlock);
   }
 
   /** Publishes a finding of the votes or the guard. It is rolled back with its request. */

@@ -21,6 +21,10 @@ export class DryRun implements CommandRunner {
     this.#context = context;
   }
 
+  msSince(monotonicMs: number): number {
+    return Math.max(0, this.#context.partition.monotonicMs - monotonicMs);
+  }
+
   purposeOf({ args }: Call): Purpose {
     const command = this.#context.commands.find(args);
     return command === undefined ? 'none' : purposeOf(command, args);

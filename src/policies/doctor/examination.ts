@@ -64,6 +64,7 @@ export class Examination {
   readonly state: DoctorState;
   readonly keyspace: Keyspace;
   readonly #work: ClientWork;
+  readonly #earliestMs: number;
   readonly #calls: readonly Call[];
   readonly #runner: CommandRunner;
   /** Most requests have one call, and several cases ask for its purpose. */
@@ -74,10 +75,18 @@ export class Examination {
   #values: ReadonlySet<ByteString> | undefined = undefined;
   #dryRunCount = 0;
 
-  constructor(state: DoctorState, keyspace: Keyspace, work: ClientWork, runner: CommandRunner) {
+  /** @param earliestMs see `Delay.earliestMs` */
+  constructor(
+    state: DoctorState,
+    keyspace: Keyspace,
+    work: ClientWork,
+    earliestMs: number,
+    runner: CommandRunner,
+  ) {
     this.state = state;
     this.keyspace = keyspace;
     this.#work = work;
+    this.#earliestMs = earliestMs;
     this.#calls = work.kind === 'command' ? [work] : work.queue;
     this.#runner = runner;
     const first = this.#calls[0];
@@ -87,6 +96,11 @@ export class Examination {
   get sender(): Sender {
     this.#sender ??= senderOf(this.#work.caller);
     return this.#sender;
+  }
+
+  /** The log time at which the request reached the cluster. Any later delay isn't its client's. */
+  get arrivalMs(): number {
+    return this.keyspace.nowMs - this.#runner.msSince(this.#earliestMs);
   }
 
   /** Returns whether one of the owners is an argument of the request. */
@@ -286,12 +300,7 @@ export class Examination {
 
   /** Examines a change that the holder has made, or may have made. */
   #examineOwnChange(lease: Lease, change: Change): void {
-    const { recent, lapses } = this.state;
-    if (change === 'release') {
-      // The guard has blocked another release of this lease, which was therefore one too many.
-      const blocked = lapses.find(lease.key)?.lastMet;
-      if (blocked?.metToken === lease.token) this.#report.surplus(blocked, lease);
-    }
+    const { recent } = this.state;
     if (change === 'release' || change === 'extend') this.#examineCloseCall(lease, change);
     // The client compares the owner itself, with GET before DEL. If it is ever lapsed, the server
     // will see only its GET.
@@ -309,9 +318,9 @@ export class Examination {
     if (lease.expiresAtMs === NEVER) return;
     const { recent } = this.state;
     const { nowMs } = this.keyspace;
-    const leftMs = lease.expiresAtMs - nowMs;
     // Most releases end here, without a lookup: no time to live is longer than the whole lease.
-    if (10 * leftMs >= lease.expiresAtMs - grantedAtMs(lease)) return;
+    if (10 * (lease.expiresAtMs - nowMs) >= lease.expiresAtMs - grantedAtMs(lease)) return;
+    const leftMs = lease.expiresAtMs - this.arrivalMs;
     // A node renews the locks of KLOCK SESSION, and the doctor doesn't see those extensions.
     if (isForSession(lease)) return;
     // During a minimum hold, extensions leave the expiry as it is, so the doctor misses them too.
@@ -472,8 +481,7 @@ export class Examination {
     // Any other GET may read a cache, unless the client has released such a lock after one.
     if (!isWatched && !this.state.recent.isChecker(this.sender, subject.key)) return;
     const suspicion = findSuspicion(this, subject, current, 'check');
-    // A read does no harm, so it gets no finding without proof.
-    if (suspicion?.isProven !== true) return;
+    if (suspicion === undefined) return;
     const { lapse } = suspicion;
     if (isWatched || lapse.owners.some(looksRandom)) this.#report.lapsed(suspicion, 'check');
   }
@@ -510,12 +518,10 @@ export class Examination {
   #examineMiss(subject: Subject, action: 'release' | 'extend'): void {
     const suspicion = findSuspicion(this, subject, undefined, action);
     if (suspicion === undefined) return;
-    const { recent, lapses } = this.state;
-    const { nowMs } = this.keyspace;
     const { lapse } = suspicion;
     const hasRandomOwner = lapse.owners.some(looksRandom);
     // A later lease has had its release, so this one is left over: two ShedLock jobs overlapped.
-    const releasedToken = lapses.find(subject.key)?.lastReleased?.token ?? 0;
+    const releasedToken = this.state.lapses.find(subject.key)?.lastReleased?.token ?? 0;
     const isLeftOver = action === 'release' && releasedToken > lapse.lease.token;
     // Threads with one constant owner seem to retry, but then no release would be left over.
     if (isLeftOver && !hasRandomOwner) lapse.isRetried = false;
@@ -525,9 +531,7 @@ export class Examination {
       if (action === 'release') this.#report.settled(lapse);
       return;
     }
-    // ioredis sends a release again if a failover has cost it the reply.
-    const mayBeResent = recent.mayBeRetry(nowMs, lapse.lease, nowMs);
-    this.#report.lapsed({ lapse, isProven: suspicion.isProven && !mayBeResent }, action);
+    this.#report.lapsed(suspicion, action);
   }
 
   /**

@@ -25,7 +25,7 @@ export interface Lapse {
   readonly isShared: boolean;
   /** The log time until which it is remembered. */
   readonly untilMs: number;
-  /** How certain the finding about its end is, if there is one. */
+  /** How certain the finding about its end is, if there is one. `proven` closes the case. */
   reported: 'possible' | 'proven' | undefined;
   isReleased: boolean;
   /** Whether its owner has tried to acquire the lock again, or never knew that it had it. */
@@ -48,8 +48,6 @@ export interface KeyLapses {
   readonly bytes: number;
   lastEnded: Successor | undefined;
   lastReleased: Successor | undefined;
-  /** The lapse whose holder has last met a later lease. */
-  lastMet?: Lapse;
 }
 
 interface StoredLapses extends KeyLapses, Linked<StoredLapses> {
@@ -164,10 +162,8 @@ export class Lapses {
   }
 
   update(key: ByteString, update: LapseUpdate): void {
-    const known = this.find(key);
-    const lapse = known?.all.find((each) => isOf(each, update));
-    if (known === undefined || lapse === undefined) return;
-    if (update.metToken !== undefined) known.lastMet = lapse;
+    const lapse = this.find(key)?.all.find((each) => isOf(each, update));
+    if (lapse === undefined) return;
     if (lapse.reported !== 'proven') lapse.reported = update.reported ?? lapse.reported;
     lapse.isReleased ||= update.isReleased;
     lapse.metToken = Math.max(lapse.metToken, update.metToken ?? 0);

@@ -41,8 +41,6 @@ export class RecentRequests {
   readonly #refusals: RecentMap<ByteString, { key: ByteString; atMs: number }>;
   readonly #checkers: RecentMap<ByteString, true>;
   readonly #marks: RecentMap<number, LeaseMark>;
-  /** By `patternIdOf`. */
-  readonly #withSurplus = new Set<number>();
   #hasReadings = false;
   #extensions = new Map<ByteString, Extension>();
   #extensionsWeight = 0;
@@ -82,15 +80,6 @@ export class RecentRequests {
 
   isChecker(client: Client, key: ByteString): boolean {
     return this.#checkers.find(idOfChecker(client, key)) !== undefined;
-  }
-
-  /** Records that a lease got two releases, which shows that holders release such keys. */
-  noteSurplus(key: ByteString): void {
-    this.#withSurplus.add(patternIdOf(key));
-  }
-
-  hasHadSurplus(key: ByteString): boolean {
-    return this.#withSurplus.has(patternIdOf(key));
   }
 
   noteRefusal(caller: Holder, key: ByteString, atMs: number): void {

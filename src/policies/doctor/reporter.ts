@@ -4,14 +4,14 @@ import { limits } from '../../base/limits.ts';
 import { grantedAtMs } from '../../keyspace/grant.ts';
 import type { Lease } from '../../keyspace/lease.ts';
 import type { Change } from '../../keyspace/lock-watcher.ts';
-import { clientOf, findAcquirer, isSameProcess, type Sender } from './client.ts';
+import { clientOf, findAcquirer, isSameClient, type Sender } from './client.ts';
 import type { Examination } from './examination.ts';
 import { type Finding, type FindingFields, type FindingKind, findingOf } from './finding.ts';
 import { findHandover, weightMax, withHandovers } from './habits.ts';
 import type { Lapse } from './lapses.ts';
 import type { Ending, LapseUpdate, Note, Victim } from './note.ts';
 import { isExclusive, looksLikeData } from './owners.ts';
-import { mayBeHandover, type Suspicion } from './suspicion.ts';
+import type { Suspicion } from './suspicion.ts';
 import {
   type Action,
   closeCallStory,
@@ -25,7 +25,6 @@ import {
   redlockRemedy,
   redlockStory,
   type Story,
-  surplusStory,
   takenStory,
 } from './wording.ts';
 
@@ -55,11 +54,14 @@ export class Reporter {
   lapsed(suspicion: Suspicion, action: Action): void {
     const { lapse } = suspicion;
     const current = this.#request.keyspace.findStored(lapse.lease.db, lapse.lease.key);
+    const isReleased = action === 'release';
+    // Our own queue has cost the holder its lease, so its later clean-up is no fault either.
+    if (lapse.reported === undefined && this.#hasArrivedInTime(lapse))
+      return this.#update(lapse, { isReleased, reported: 'proven' }, {});
     let finding: Finding | undefined;
     // If another client has ended the lease, that client is to blame, and not the holder.
     if (lapse.ending !== 'expired') this.#reportLoss(suspicion, action, current);
-    else if (!this.#isExcused(lapse)) finding = this.#lapsedFinding(suspicion, action, current);
-    const isReleased = action === 'release';
+    else if (!this.#isExcused(suspicion)) finding = this.#lapsedFinding(suspicion, action, current);
     // A watchdog repeats its failed extension, and the replicas would learn nothing from that.
     if (finding === undefined && !isReleased) return;
     this.#update(lapse, { isReleased, metToken: current?.token }, { finding });
@@ -77,7 +79,7 @@ export class Reporter {
     const isData = looksLikeData(current.value);
     // The sender may be one of several holders of a collection, such as Redisson's read lock.
     const mayBeInnocent = isData || !isExclusive(current);
-    const isProven = suspicion.isProven && !mayBeInnocent && this.#hasLostLock(lapse);
+    const isProven = suspicion.isProven && !mayBeInnocent && !this.#mayBeInTime(lapse);
     // The sender is a victim itself, and this request shows that it still relied on its lease.
     if (lapse.ending !== 'expired') this.#reportLoss({ lapse, isProven }, change, current);
 
@@ -94,7 +96,7 @@ export class Reporter {
     const isFault = isProven || suspicion.isLikely;
     if (isFault && change === 'release') note.handovers = this.#noHandover(current);
     // The victim of a shorter expiry isn't to blame when its lease expires early.
-    if (isProven && change === 'shorten') note.cutToken = current.token;
+    if (isFault && change === 'shorten') note.cutToken = current.token;
     this.#update(lapse, { isReleased: isEnded, metToken: current.token }, note);
   }
 
@@ -111,20 +113,6 @@ export class Reporter {
       : undefined;
     const update = { isReleased: change === 'release', metToken: lease.token };
     this.#update(lapse, update, { finding, isBlocked: true });
-  }
-
-  /** Reports a blocked release as proven, now that the holder has sent its own. */
-  surplus(lapse: Lapse, lease: Lease): void {
-    const { sender } = this.#request;
-    // A third client's release doesn't show that the holder was still working.
-    if (!isSameProcess(sender, findAcquirer(lease))) return;
-    // A blocked change of the expiry is no second release.
-    if (!lapse.isReleased) return;
-    if (lapse.reported !== 'possible') return;
-    const details = { client: lapse.holder, isOverlap: true, isGuarded: true, isRepeated: true };
-    const story = surplusStory({ lapsed: lapse.holder, holder: sender });
-    const finding = this.#finding('late-holder', lease, story, details);
-    this.#update(lapse, { isReleased: true }, { finding });
   }
 
   /** Reports a SET without NX that has replaced another connection's random owner with its own. */
@@ -188,15 +176,18 @@ export class Reporter {
   }
 
   /** Returns whether the holder of an expired lease gets no finding for a lapsed request. */
-  #isExcused(lapse: Lapse): boolean {
+  #isExcused({ lapse, isProven }: Suspicion): boolean {
     // node-redlock releases after a failed attempt too, in case it has acquired some of the locks.
     if (lapse.isRetried) return true;
-    if (lapse.reported !== undefined) return true;
-    return this.#mayBeInTime(lapse);
+    return !addsEvidence(lapse, isProven) || this.#mayBeInTime(lapse);
   }
 
   #mayBeInTime(lapse: Lapse): boolean {
-    return this.#mayBeDelayed(lapse) || !this.#hasLostLock(lapse);
+    return this.#hasArrivedInTime(lapse) || this.#mayBeDelayed(lapse) || !this.#hasLostLock(lapse);
+  }
+
+  #hasArrivedInTime({ ending, lease }: Lapse): boolean {
+    return ending === 'expired' && this.#request.arrivalMs < lease.expiresAtMs;
   }
 
   /** Returns whether a majority of the holder's copies had lapsed by this log time. */
@@ -234,23 +225,25 @@ export class Reporter {
 
   /** Names the client that ended a lease, now that its holder has found it gone. */
   #reportLoss(suspicion: Suspicion, action: Action, current: Lease | undefined): void {
-    const { lapse, isProven } = suspicion;
+    const { lapse } = suspicion;
     const { lease, ending, endedBy } = lapse;
     assert(ending !== 'expired', 'a lost lease has not expired');
     assert(endedBy !== undefined, 'a lease that has not expired was ended by a client');
+    // Another connection of the holder's client may have carried the holder's own release.
+    const isForeign = ending === 'flushed' || !isSameClient(endedBy, lapse.holder);
+    const isProven = suspicion.isProven && isForeign;
     // An operator who uses KFORCE takes the lock away on purpose.
-    if (ending === 'forced' || !isNewLoss(suspicion)) return;
-    const { state } = this.#request;
-    // In a handover, each lease gets one release. This one has found the key free, and is a second.
-    const isSurplus = mayBeHandover(lapse) && current === undefined;
-    if (isProven && isSurplus) state.recent.noteSurplus(lease.key);
+    if (ending === 'forced' || !addsEvidence(lapse, isProven)) return;
+    // The clients of a cache delete each other's objects in turn.
+    const mayBeCache = looksLikeData(lease.value) && current !== undefined && ending !== 'flushed';
+    if (mayBeCache && !suspicion.isProven) return;
 
     // The permits of a semaphore are meant to overlap.
     const rival = lapse.isShared ? undefined : this.#findSuccessor(lapse, current);
     const isOverlap = isProven && rival !== undefined;
     // The guard blocks lapsed holders and overwrites, but no flush and no other DEL.
     const isBlockable = ending === 'suspected' || ending === 'overwritten';
-    const story = lossStory(this.#lapsedRequest(suspicion, action), rival);
+    const story = lossStory(this.#lapsedRequest({ lapse, isProven }, action), rival);
     const finding = this.#finding('lock-taken-away', lease, story, {
       client: endedBy,
       isOverlap,
@@ -291,7 +284,14 @@ export class Reporter {
     const request = this.#lapsedRequest(suspicion, action);
     const story = lapsedStory(request, hasRival ? next : undefined, isGuarded);
     const lateMs = request.atMs - lapse.lease.expiresAtMs;
-    const details = { lateMs, isOverlap, isGuarded, isPossible: !isProven };
+    const isRepeated = !isGuarded && lapse.reported !== undefined;
+    const details = {
+      lateMs,
+      isOverlap,
+      isGuarded,
+      isPossible: !isProven,
+      ...(isRepeated && { isRepeated }),
+    };
     return this.#finding('late-holder', lapse.lease, story, details);
   }
 
@@ -305,8 +305,8 @@ export class Reporter {
   }
 
   #lapsedRequest({ lapse, isProven }: Suspicion, action: Action): LapsedRequest {
-    const { sender, keyspace } = this.#request;
-    return { sender, action, lapse, atMs: keyspace.nowMs, isProven };
+    const { sender, arrivalMs } = this.#request;
+    return { sender, action, lapse, atMs: arrivalMs, isProven };
   }
 
   #finding(
@@ -352,13 +352,9 @@ function wasReportedAt(lapse: Lapse, lease: Lease): boolean {
   return lapse.reported !== undefined && lapse.metToken === lease.token;
 }
 
-/** Returns whether the holder's request adds evidence that its lock was taken away. */
-function isNewLoss({ lapse, isProven }: Suspicion): boolean {
-  if (isProven) return lapse.reported !== 'proven';
-  if (lapse.reported !== undefined) return false;
-  // Any client may delete an object from a cache. But Django's `cache.clear` flushes the whole
-  // database, and with it the locks of `cache.add`.
-  return !looksLikeData(lapse.lease.value) || lapse.ending === 'flushed';
+/** A lapse gets one finding, and a second one only if that proves the first. */
+function addsEvidence({ reported }: Lapse, isProven: boolean): boolean {
+  return reported === undefined || (isProven && reported === 'possible');
 }
 
 function certaintyOf(finding: Finding | undefined): Victim['reported'] {

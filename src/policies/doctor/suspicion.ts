@@ -1,6 +1,6 @@
 import { isAcquired } from '../../keyspace/grant.ts';
 import type { Lease } from '../../keyspace/lease.ts';
-import { findAcquirer, hasOwnName, isSameClient, isSameProcess } from './client.ts';
+import { findAcquirer, isSameClient, isSameProcess } from './client.ts';
 import type { Examination } from './examination.ts';
 import { isRegular } from './habits.ts';
 import type { Lapse } from './lapses.ts';
@@ -10,7 +10,7 @@ import type { Action } from './wording.ts';
 /** The lapse that a request seems to belong to. */
 export interface Suspicion {
   readonly lapse: Lapse;
-  /** False if a correct program could have sent the request. */
+  /** Only a proven suspicion can become a serious finding. */
   readonly isProven: boolean;
   /** Set if it comes from the process of the lapse, so that it shouldn't count as a handover. */
   readonly isLikely?: boolean;
@@ -21,6 +21,8 @@ const expiredInARowMax = 3;
 
 /**
  * Decides whether a request comes from a holder whose lease has ended, and whether that is proven.
+ * There are two proofs: the request names the owner of that lease, or it has removed the lease of
+ * another client. A connection proves nothing, because the threads of a pool share it.
  *
  * @param current the lease that the request has met; undefined if the key was free
  */
@@ -57,23 +59,15 @@ export function findSuspicion(
     if (here === undefined || isSameProcess(sender, holder)) return undefined;
     if (isRegular(connections) || action === 'extend') return undefined;
   }
-  if (!isSameProcess(sender, lapse.holder)) {
-    return current === undefined && !hasOwnName(sender) && lapse.ending !== 'expired'
-      ? undefined
-      : { lapse, isProven: false };
-  }
-  // In a handover, each lease gets one release. One that finds the key free is one too many.
-  if (mayBeHandover(lapse) && current === undefined) return { lapse, isProven: true };
-  const isPlain = clients === 0 && !(isOwnClient && connections > 0);
-  const mayBePool = isOwnClient && action !== 'check';
-  const isAmbiguous = mayBePool || mayBeNoLock(request, lapse, current);
-  const isProven = isPlain && (!isAmbiguous || state.recent.hasHadSurplus(subject.key));
-  return { lapse, isProven, isLikely: isPlain || mayBePool };
-}
-
-/** A worker that finishes a unique job may have lost a lease, or have just enqueued a duplicate. */
-export function mayBeHandover({ ending }: Lapse): boolean {
-  return ending === 'suspected' || ending === 'unowned';
+  const isOwnProcess = isSameProcess(sender, lapse.holder);
+  if (!isOwnProcess && current === undefined && lapse.ending !== 'expired') return undefined;
+  const isLikely = isOwnProcess && (clients === 0 || isOwnClient);
+  const isLateHolder = isLikely && !mayBeNoLock(request, lapse, current);
+  // A read does no harm, so a weak suspicion isn't worth a finding.
+  if (action === 'check' && !isLateHolder) return undefined;
+  const isRemoved = keyspace.findStored(subject.db, subject.key)?.token !== current?.token;
+  const isOtherClient = holder !== undefined && !isOwnClient;
+  return { lapse, isProven: isLateHolder && isRemoved && isOtherClient, isLikely };
 }
 
 function wasOverwritten({ ending, lease }: Lapse): boolean {
@@ -83,7 +77,8 @@ function wasOverwritten({ ending, lease }: Lapse): boolean {
 /** Returns whether the request may finish a job, reset a throttle or invalidate a cache. */
 function mayBeNoLock(request: Examination, lapse: Lapse, current: Lease | undefined): boolean {
   const { lease, owners, ending } = lapse;
-  if (mayBeHandover(lapse)) return true;
+  // A worker that finishes a unique job may have lost a lease, or have just enqueued a duplicate.
+  if (ending === 'suspected' || ending === 'unowned') return true;
   if (owners.some(looksRandom)) return false;
   if (ending === 'flushed') return true;
   if (current !== undefined && isNumber(lease.value) && !request.names(owners)) return true;

@@ -100,7 +100,7 @@ export interface LapsedRequest {
   readonly sender: Sender;
   readonly action: Action;
   readonly lapse: Lapse;
-  /** Log time. */
+  /** The log time of its arrival. */
   readonly atMs: number;
   readonly isProven: boolean;
 }
@@ -187,20 +187,6 @@ export function lossStory(request: LapsedRequest, rival: Rival | undefined): Sto
     `${delayOf(request)}, ${sender.short} ${attempts[action]}, unaware of the loss.`,
     kinshipOf(request, cast),
     victimOf(holder, isProven, rival && next),
-  ];
-}
-
-/** Describes a release that the guard has blocked, and that the holder's own has proven lapsed. */
-export function surplusStory(clients: { readonly lapsed: Sender; readonly holder: Sender }): Story {
-  const lapsed = partyOf(clients.lapsed, [clients.holder]);
-  const holder = rivalOf(clients.holder, clients.lapsed);
-  return [
-    `${blame(lapsed, true)} for outlasting its lease while ${holder.full} held the lock.`,
-    `First, the lease of ${lapsed.short} ended.`,
-    `Then ${holder.short} took the lock, and ${lapsed.short} ${attempts.release}.`,
-    guardedSentence,
-    `Later, ${holder.short} released the lock itself.`,
-    victimOf(holder, true, lapsed),
   ];
 }
 
@@ -373,6 +359,8 @@ function successionOf({ isCurrent }: Rival, name: ByteString): ByteString {
 }
 
 function delayOf({ lapse, atMs }: LapsedRequest): string {
+  if (lapse.ending === 'expired' && atMs < lapse.lease.expiresAtMs)
+    return 'In a request that had arrived in time, but waited inside Fencepost';
   const end = lapse.ending === 'expired' ? 'the expiry' : 'the lock was taken away';
   return `${durationOf(atMs - lapse.lease.expiresAtMs)} after ${end}`;
 }

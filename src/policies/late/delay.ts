@@ -30,7 +30,7 @@ export interface LateMark {
 /** All that the rule stores about one request. */
 export class Delay {
   state: DelayState = 'in-time';
-  /** See `Share.earliestMs`. */
+  /** See `Share.earliestMs`. The leader of a forwarded request estimates it, for the doctor. */
   earliestMs = 0;
   /** The highest committed index that the client's node knew at that time. */
   sinceIndex = 0;

@@ -82,7 +82,6 @@ const held = 'a SET k A NX PX 10000';
 const expired = (owner: string) => `a SET k ${owner} NX PX 1000; 1500`;
 const retried = (owner: string) => `a SET k ${owner} NX PX 1000; a SET k ${owner} NX PX 1000; 1500`;
 const pool = 'u SET k x NX PX 9000; u2 DEL k; u SET k y NX PX 9000; u2 DEL k';
-const lateUnnamed = (key: string) => `u SET ${key} A NX PX 1000; 1500; u2 SET ${key} B NX PX 30000`;
 
 const silent: Record<string, string> = {
   'a late EXPIRE that leaves the expiry as it is': `${late()}; a PEXPIRE k 30000`,
@@ -97,6 +96,8 @@ const silent: Record<string, string> = {
   'a result that replaces an ID': `${held}; b SET k done PX 9000`,
   'an ID that replaces another for good': `${held}; b SET k B`,
   'an ID that replaces another with XX': `${held}; b SET k B XX PX 9000`,
+  'the GET of a refused thread of a pool': `u SET k A NX PX 9000; u GET k; u DEL k;
+    u SET k A NX PX 9000; u2 SET k B NX PX 9000; u2 GET k; u2 DEL k; u GET k`,
   'a late GET of a client that releases without one': `${held}; a DEL k; ${late()}; a GET k`,
   'a late GET of a client that has read only a constant': `a SET k x NX PX 1000; a GET k;
     a DEL k; ${late()}; a GET k`,
@@ -158,21 +159,22 @@ const findings: Record<string, Record<string, string>> = {
     'a DEL that also deletes another key': `${expired('A')}; a SET other x; a DEL other k`,
     'a DEL of the same key in two databases': `${expired('A')}; a SELECT 1; a SET k x;
       a DEL k & SELECT 0 & DEL k`,
-    'a blocked DEL of an object': `${late('x', '{"n":1}', 'guarded')}; a DEL guarded`,
-  },
-  'late-holder mailer 1': { 'a client that was given the owner': `${expired('A')}; b release k A` },
-  'late-holder billing 1 !': {
     'a blocked EXPIRE that is repeated long after a failover': `100; a SET guarded A NX PX 1000;
       failover; 5000; b SET guarded B NX EX 900; a EXPIRE guarded 1; 70000; a EXPIRE guarded 1`,
     'a blocked DEL of a forced holder after a failover': `100; a SET guarded A NX PX 90000;
       failover;
       c KFORCE guarded; b SET guarded B NX PX 9000; a DEL guarded`,
+    'two releases in one transaction': `${expired('A')}; ${expired('B')}; b SET k x NX PX 9000;
+      b DEL k; a DEL k & DEL k`,
+    'a blocked DEL of an object': `${late('x', '{"n":1}', 'guarded')}; a DEL guarded`,
+  },
+  'late-holder mailer 1': { 'a client that was given the owner': `${expired('A')}; b release k A` },
+  'late-holder billing 1 !': {
+    'a release script after a late GET': `${late()}; a WATCH k; a GET k; a release k A`,
     'the earlier of two expired holders': `${expired('x')}; b SET k B NX PX 1000; 1500;
       a release k x`,
     'a script that names two expired owners': `${expired('A')}; ${expired('B')};
       b SET k x NX PX 9000; a release k B A`,
-    'two releases in one transaction': `${expired('A')}; ${expired('B')}; b SET k x NX PX 9000;
-      b DEL k; a DEL k & DEL k`,
     'a reader, while a writer holds the lock': `a KLOCK k A 1000 SHARED;
       b KLOCK k B 1000 SHARED; 1500;
       b KLOCK k x 9000; a KUNLOCK k A`,
@@ -188,13 +190,16 @@ const findings: Record<string, Record<string, string>> = {
     'a DEL of the lease of an unnamed pool': `${pool}; u SET k A NX PX 9000; a DEL k;
       u release k A`,
   },
-  'lock-taken-away billing 2 !': {
+  'lock-taken-away billing 2': {
     'late extensions of two leases': `${late()}; a EXPIRE k 60; b DEL k; c SET k x NX PX 9000;
       a EXPIRE k 60`,
+  },
+  'lock-taken-away billing 2 !': {
     'a late EXPIRE and then a DEL': `${late()}; a EXPIRE k 60; a DEL k`,
   },
-  'lock-taken-away 1 !': {
-    'an unnamed connection that is no pool': 'u SET k A NX PX 9000; u2 DEL k; u release k A',
+  'lock-taken-away 1': {
+    'an unnamed connection that may belong to the pool':
+      'u SET k A NX PX 9000; u2 DEL k; u release k A',
   },
 };
 
@@ -284,9 +289,9 @@ test.each<[string, string, ...string[]]>([
     'victim:released no-owner',
   ],
   ['a late SET', `${late()}; a SET k x PX 9000`, 'proven overlap fits-guard released victim:taken'],
-  ['a late extension', `${late()}; a EXPIRE k 60`, 'proven overlap fits-guard'],
-  ['a late shorter expiry', `${late()}; a EXPIRE k 1`, 'proven overlap fits-guard cut'],
-  ['a possibly late shorter expiry', `${late('1', '1')}; a PEXPIRE k 50`, 'possible'],
+  ['a late extension', `${late()}; a EXPIRE k 60`, 'possible'],
+  ['a late shorter expiry', `${late()}; a EXPIRE k 1`, 'possible cut'],
+  ['a possibly late shorter expiry', `${late('1', '1')}; a PEXPIRE k 50`, 'possible cut'],
   [
     'a late script with a constant owner',
     `${late('1', '1')}; a release k 1`,
@@ -297,32 +302,12 @@ test.each<[string, string, ...string[]]>([
     'u SET k A NX PX 1000; 1500; b SET k B NX PX 9000; u2 DEL k',
     'possible released victim:suspected',
   ],
-  [
-    'a blocked DEL',
-    `${late('A', 'B', 'guarded')}; a DEL guarded`,
-    'proven overlap blocked released',
-  ],
+  ['a blocked DEL', `${late('A', 'B', 'guarded')}; a DEL guarded`, 'possible blocked released'],
   [
     'a blocked DEL of a client whose lapse the doctor ignores',
     `b GET guarded; b SET guarded x NX PX 1; 100;
       ${late('x', 'y', 'guarded')}; a DEL guarded`,
     'blocked',
-  ],
-  [
-    "a third client's DEL after a blocked one",
-    `${lateUnnamed('guarded')}; u DEL guarded; c drop guarded`,
-  ],
-  [
-    "the holder's DEL after a blocked EXPIRE",
-    `${lateUnnamed('guarded')}; u EXPIRE guarded 1; u2 DEL guarded`,
-  ],
-  [
-    "the holder's EXPIRE after a blocked DEL",
-    `${lateUnnamed('guarded')}; u DEL guarded; u2 EXPIRE guarded 60`,
-  ],
-  [
-    "the holder's DEL after a proven one",
-    `${late('A', 'B', 'guarded')}; a DEL guarded; b DEL guarded`,
   ],
   [
     'the release of a victim of a DEL',
@@ -333,7 +318,7 @@ test.each<[string, string, ...string[]]>([
   [
     'the release of a victim of a refused client',
     `${refusedRelease}; a DEL k`,
-    'proven',
+    'possible',
     'released',
   ],
   [
@@ -345,14 +330,14 @@ test.each<[string, string, ...string[]]>([
   ['the release of a victim of a proven fault', `${late()}; a DEL k; b release k B`, 'released'],
   [
     'the release of a victim of a possible fault',
-    `${late('1', '1')}; a DEL k; b DEL k`,
+    `${late('1', '1')}; a DEL k; b release k 1`,
     'proven fits-guard clients:-1',
     'released',
   ],
   [
     'the release of a flushed hash with two holders',
     'a hlock k 9000 A B; c FLUSHDB; b SET k x NX PX 9000; b DEL k; a DEL k',
-    'proven',
+    'possible',
     'released',
   ],
   [
@@ -378,18 +363,6 @@ test.each<[string, string, ...string[]]>([
   ],
 ])('the notes after %s', (_, story, ...expected) => {
   expect(play(story).notes.map(shown)).toEqual(expected);
-});
-
-test.each([
-  ['finds the key free', `${refusedRelease}; a DEL k`, true],
-  ['meets the next lease', `${refusedRelease}; c SET k x NX PX 9000; a release k A`, false],
-  ['follows an ordinary handover', `${held}; b DEL k; a release k A`, false],
-  ['may have been sent twice', `100; ${held}; failover; b SET k B NX; b DEL k; a DEL k`, false],
-])("whether a victim's release is a surplus if it %s", (_, story, isSurplus) => {
-  const { nodes } = play(story).clinic.cluster;
-  expect(nodes.some((node) => node.partition(1).policies.doctor.recent.hasHadSurplus('k'))).toBe(
-    isSurplus,
-  );
 });
 
 test('the finding of a blocked release names the guard', () => {

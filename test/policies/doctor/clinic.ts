@@ -1,4 +1,5 @@
-import { type Client, shownReply } from '../../harness/small-client.ts';
+import { expect, vi } from 'vitest';
+import { type Client, plainReply, shownReply } from '../../harness/small-client.ts';
 import { SmallCluster, type SmallClusterOptions } from '../../harness/small-cluster.ts';
 
 export const RELEASE =
@@ -81,6 +82,19 @@ export class Patient {
 
   eval(script: string, line: string): unknown {
     return shownReply(this.client.ask('EVAL', script, '1', ...line.split(' ')));
+  }
+
+  /** Sends a command that its node reads at once, but runs only after `meanwhile`. */
+  queue(args: readonly string[], meanwhile: () => void): unknown {
+    const { connection, node } = this.client;
+    const work = vi.spyOn(connection, 'work').mockReturnValue();
+    const answer = this.client.run(...args);
+    meanwhile();
+    expect(answer.isDone, 'the command has run early').toBe(false);
+    work.mockRestore();
+    node.turn.offer(connection);
+    node.cluster.settle();
+    return plainReply(answer);
   }
 
   exec(...lines: readonly string[]): unknown {

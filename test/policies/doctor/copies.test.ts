@@ -249,7 +249,7 @@ test.each([
 
 test.each([
   [[1, 2], []],
-  [[], ['late-holder a !']],
+  [[], ['late-holder a']],
 ])('the guard protects each copy from a late DEL, after releases in %j', (inTime, verdicts) => {
   const { clinic, a, b } = start({ ...three, library: 'plain DEL', guard: '*' });
   a.take(1_000);

@@ -22,10 +22,15 @@ describe('a late holder', () => {
     KEXTEND: (late) => late.say('KEXTEND k a 5000'),
     KMUNLOCK: (late) => late.say('KMUNLOCK 1 k a'),
     'a transaction': (late) => late.exec('INCR other', 'DELEX k IFEQ a'),
-    'WATCH and GET': (late) => [late.say('WATCH k'), late.say('GET k'), late.say('UNWATCH')],
   };
 
   describe.each([1, 3])('on %i nodes', (nodeCount) => {
+    test('is suspected after WATCH and GET, once', () => {
+      const clinic = new Clinic({ nodeCount }).handOver();
+      for (const line of ['WATCH k', 'GET k', 'GET k']) clinic.billing.say(line);
+      expect(clinic.summary()).toEqual(['late-holder billing 1']);
+    });
+
     test.each(Object.entries(requests))('is found by %s, once', (_, send) => {
       const clinic = new Clinic({ nodeCount }).handOver();
       send(clinic.billing);
@@ -63,13 +68,10 @@ describe('a late holder', () => {
     expect(clinic.messages[0]).toMatch(/No other lease began meanwhile\.$/);
   });
 
-  test.each<[string, Send]>([
-    ['a script', (late) => late.eval(RELEASE, 'k a')],
-    ['DEL', (late) => late.say('DEL k')],
-  ])('overlaps with a lease that is already released, and sends %s', (_, send) => {
+  test('overlaps with a lease that is already released', () => {
     const clinic = new Clinic().handOver();
     clinic.mailer.say('DEL k');
-    send(clinic.billing);
+    clinic.billing.eval(RELEASE, 'k a');
     expect(clinic.summary()).toEqual(['late-holder billing 1 !']);
     expect(clinic.messages[0]).toMatch(/Then mailer held the lock for a while.* at the same time/);
   });
@@ -85,7 +87,7 @@ describe('a late holder', () => {
     }
     expect(clinic.summary()).toEqual([]);
     billing.say('DEL k');
-    expect(clinic.summary()).toEqual(['late-holder billing 1 !']);
+    expect(clinic.summary()).toEqual(['late-holder billing 1']);
   });
 
   test('is found if the lock is a hash, whose acquisitions name the owner too', () => {
@@ -116,7 +118,7 @@ describe('a late holder', () => {
       clinic.billing.say(line);
     }
     clinic.handOver('job:2', [RANDOM_A, RANDOM_B]).billing.say('GET job:2');
-    expect(clinic.summary()).toEqual(['late-holder billing 1 !']);
+    expect(clinic.summary()).toEqual(['late-holder billing 1']);
   });
 
   test('leaves no trace of the dry run of its request', () => {
@@ -138,9 +140,6 @@ describe('a lock is taken away', () => {
     ['DEL', (late) => late.say('DEL k')],
     ['UNLINK', (late) => late.say('UNLINK x k')],
     ['GETDEL', (late) => late.say('GETDEL k')],
-    ['PEXPIRE', (late) => [late.say('PEXPIRE k 50'), late.say('PEXPIRE k 60')]],
-    ['a longer expiry', (late) => late.say('EXPIRE k 60')],
-    ['PERSIST', (late) => late.say('PERSIST k')],
     ['SET', (late) => late.say('SET k new PX 1000')],
     ['a script', (late) => late.eval("return redis.call('del',KEYS[1])", 'k')],
     ['a transaction', (late) => late.exec('DEL k', 'DEL k')],
@@ -148,6 +147,12 @@ describe('a lock is taken away', () => {
     const clinic = new Clinic({ nodeCount: 3 }).handOver();
     send(clinic.billing);
     expect(clinic.summary()).toEqual(['lock-taken-away billing 1 !']);
+  });
+
+  test.each(['PEXPIRE k 50', 'EXPIRE k 60', 'PERSIST k'])('possibly, by a late %s', (line) => {
+    const clinic = new Clinic({ nodeCount: 3 }).handOver();
+    for (const each of [line, 'PEXPIRE k 60']) clinic.billing.say(each);
+    expect(clinic.summary()).toEqual(['lock-taken-away billing 1']);
   });
 
   test('from a lock that a script acquires after EXISTS', () => {
@@ -187,7 +192,7 @@ describe('a lock is taken away', () => {
     const clinic = new Clinic().handOver();
     clinic.billing.say('PEXPIRE k 50');
     clinic.wait(500).mailer.eval(RELEASE, 'k b');
-    expect(clinic.summary()).toEqual(['lock-taken-away billing 1 !']);
+    expect(clinic.summary()).toEqual(['lock-taken-away billing 1']);
   });
 
   test('through another connection of a pool', () => {
@@ -206,7 +211,7 @@ describe('a lock is taken away', () => {
     const finding = { kind: 'lock-taken-away', 'client-name': name, count: 1 };
     expect(clinic.groups()).toMatchObject([{ ...finding, serious: 0 }]);
     second.say('DEL k');
-    expect(clinic.groups()).toMatchObject([{ ...finding, serious: 1 }]);
+    expect(clinic.groups()).toMatchObject([{ ...finding, serious: 0 }]);
   });
 
   test('possibly, if the late holder shares only its host with the sender', () => {
@@ -221,7 +226,7 @@ describe('a lock is taken away', () => {
     );
     const remedy = expect.not.stringContaining('--guard-locks');
     expect(clinic.groups()).toMatchObject([{ serious: 0, overlaps: 0, message, remedy }]);
-    holder.say('DEL k');
+    holder.eval(RELEASE, 'k b');
     expect(clinic.summary()).toEqual(['lock-taken-away 1 !']);
   });
 
@@ -232,17 +237,17 @@ describe('a lock is taken away', () => {
     for (const line of ['SET k c NX PX 9000', 'DEL k']) clinic.cron.say(line);
     expect(clinic.summary()).toEqual([]);
     clinic.wait(200).mailer.say('DEL k');
-    expect(clinic.summary()).toContain('lock-taken-away billing 1 !');
+    expect(clinic.summary()).toContain('lock-taken-away billing 1');
     expect(clinic.messages).toContain(
-      'k: billing (10.0.0.7) is at fault for ending the lease of mailer (10.0.0.9). First, ' +
+      'k: Possible, not proven: ' +
+        'billing (10.0.0.7) may be at fault for ending the lease of mailer (10.0.0.9). First, ' +
         'mailer took the lock. Then billing was refused the lock, and released it anyway. Then ' +
         'cron (10.0.0.5) held the lock for a while. 200 ms after the lock was taken away, mailer ' +
-        'tried to release the lock, unaware of the loss. The victim is mailer, which was working ' +
-        'at the same time as cron.',
+        'tried to release the lock, unaware of the loss. The victim would be mailer.',
     );
   });
 
-  test('by a worker that was refused, once a chain of victims has shown a surplus release', () => {
+  test('by a worker that was refused, in a chain of victims', () => {
     const clinic = new Clinic();
     const { mailer, billing, cron } = clinic;
     for (const key of ['k:1', 'k:2']) {
@@ -251,7 +256,7 @@ describe('a lock is taken away', () => {
       cron.say(`SET ${key} c NX PX 9000`);
       for (const victim of [mailer, cron]) victim.say(`DEL ${key}`);
     }
-    expect(clinic.summary()).toContain('lock-taken-away billing 2 !');
+    expect(clinic.summary()).toContain('lock-taken-away billing 2');
   });
 
   test("from Django's cache.add, once the holder releases", () => {
@@ -259,7 +264,7 @@ describe('a lock is taken away', () => {
     clinic.billing.say('DEL k');
     expect(clinic.summary()).toEqual([]);
     clinic.mailer.say('DEL k');
-    expect(clinic.summary()).toEqual(['lock-taken-away billing 1 !']);
+    expect(clinic.summary()).toEqual(['lock-taken-away billing 1']);
   });
 
   test.each(['FLUSHDB', 'FLUSHALL', 'DEL k'])('by %s, once the holder names its owner', (line) => {

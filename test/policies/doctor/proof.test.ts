@@ -12,7 +12,7 @@ describe('a number is no owner', () => {
     expect(clinic.summary()).toEqual(['lock-taken-away billing 1']);
   });
 
-  test.each(['1', PICKLED])('but a surplus release proves a chain of victims of %j', (value) => {
+  test.each(['1', PICKLED])('so a chain of victims of %j is only possible', (value) => {
     const clinic = new Clinic().handOver('k', [value, value]);
     const { billing, mailer, cron } = clinic;
     for (const [late, next] of [
@@ -24,9 +24,8 @@ describe('a number is no owner', () => {
       next.say(`SET k ${value} NX PX 9000`);
     }
     billing.say('DEL k');
-    expect(clinic.groups().filter(({ serious }) => serious)).toEqual([]);
     mailer.say('DEL k');
-    expect(clinic.groups()[0]).toMatchObject({ 'client-name': 'billing', serious: 1 });
+    expect(clinic.summary().join()).toMatch(/^[^!]*lock-taken-away billing[^!]*$/);
   });
 
   test("and Laravel's timer belongs to its counter, however often it is reset", () => {
@@ -75,26 +74,20 @@ describe('between unnamed connections of one host', () => {
     return holder;
   }
 
-  test('the connection is proof once such keys have had a surplus release', () => {
+  test('the connection is no proof, however often it is late', () => {
     const clinic = new Clinic();
-    deleteLate(clinic, 'job:1').say('DEL job:1');
-    expect(clinic.groups()).toMatchObject([{ count: 1, serious: 1, overlaps: 0 }]);
-    deleteLate(clinic, 'job:2');
-    deleteLate(clinic, 'report');
-    expect(clinic.groups()).toMatchObject([
-      { pattern: 'job:*', count: 2, overlaps: 1 },
-      { pattern: 'report', serious: 0 },
-    ]);
+    for (const key of ['job:1', 'job:2', 'job:3']) deleteLate(clinic, key).say(`DEL ${key}`);
+    expect(clinic.summary()).toEqual(['lock-taken-away 3']);
   });
 
-  test("a blocked release is proven late by the holder's own release", () => {
+  test("a blocked release stays possible after the holder's own release", () => {
     const clinic = new Clinic({ guard: 'k', nodeCount: 3 });
     const holder = deleteLate(clinic, 'k');
     const finding = { kind: 'late-holder', count: 1, guarded: 1 };
     expect(clinic.groups()).toMatchObject([{ ...finding, serious: 0 }]);
     clinic.cluster.lead(2);
     expect(holder.say('DEL k')).toBe(1);
-    expect(clinic.groups()).toMatchObject([{ ...finding, serious: 1, overlaps: 1 }]);
+    expect(clinic.groups()).toMatchObject([{ ...finding, serious: 0, overlaps: 0 }]);
   });
 
   test("a pool's surplus release is possibly late, also soon after a failover", () => {
@@ -112,16 +105,13 @@ describe('between unnamed connections of one host', () => {
   });
 });
 
-test.each([
-  ['before', 'late-holder billing 1'],
-  ['after', 'late-holder billing 1 !'],
-])('a surplus release of a lease from %s a failover is %s', (time, expected) => {
+test.each(['before', 'after'])('a DEL of a lease from %s a failover is possibly late', (time) => {
   const clinic = new Clinic({ nodeCount: 3 }).wait(100);
   if (time === 'after') clinic.cluster.lead(2);
   clinic.wait(5_000).handOver().mailer.say('DEL k');
   if (time === 'before') clinic.cluster.lead(2);
   clinic.billing.say('DEL k');
-  expect(clinic.summary()).toEqual([expected]);
+  expect(clinic.summary()).toEqual(['late-holder billing 1']);
 });
 
 describe('an overwritten random owner', () => {
@@ -134,15 +124,12 @@ describe('an overwritten random owner', () => {
     expect(clinic.groups()).toMatchObject([{ kind: 'lock-taken-away', key: 'k', serious: 0 }]);
   });
 
-  test.each([
-    ['NX PX', 'lock-taken-away billing 1 !'],
-    ['PX', 'lock-taken-away billing 1'],
-  ])('of SET %s is %s after the GET of a holder that compares owners', (options, expected) => {
+  test.each(['NX PX', 'PX'])("of SET %s stays possible after its holder's GET", (options) => {
     const clinic = new Clinic(options === 'PX' ? { guard: 'k' } : {});
     const acquire = `SET k ${RANDOM_B} ${options} 9000`;
     for (const line of [acquire, 'GET k', 'DEL k', acquire]) clinic.mailer.say(line);
     clinic.billing.say(`SET k ${RANDOM_A} PX 9000`);
     clinic.mailer.say('GET k');
-    expect(clinic.summary()).toEqual([expected]);
+    expect(clinic.summary()).toEqual(['lock-taken-away billing 1']);
   });
 });

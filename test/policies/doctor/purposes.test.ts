@@ -42,7 +42,7 @@ test.each([
   const clinic = new Clinic().handOver('k', [RANDOM_A, RANDOM_B]);
   clinic.mailer.say('DEL k');
   clinic.billing.say(line);
-  expect(clinic.summary()).toEqual(['late-holder billing 1 !']);
+  expect(clinic.summary()).toEqual(['late-holder billing 1']);
   expect(clinic.messages[0]).toContain(verb);
 });
 

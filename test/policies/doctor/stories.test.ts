@@ -141,18 +141,8 @@ const cases: Record<string, Case> = {
     kind: 'late-holder',
     options: { guard: 'k' },
     play: (clinic) => clinic.handOver().billing.say('DEL k'),
-    verdict: `${billing} is at fault for outlasting its lease while ${mailer} held the lock.`,
-    events: ['of billing expired', 'mailer took', 'billing tried', 'guard withheld', 'is mailer'],
-  },
-  'a blocked DEL that the release of the holder proves late': {
-    kind: 'late-holder',
-    options: { guard: 'k' },
-    play(clinic) {
-      clinic.handOver('k', ['1', '1']).billing.say('DEL k');
-      clinic.mailer.say('DEL k');
-    },
-    verdict: `${billing} is at fault for outlasting its lease while ${mailer} held the lock.`,
-    events: ['of billing ended', 'mailer took', 'billing tried', 'mailer released', 'is mailer'],
+    verdict: `Possible, not proven: ${billing} may be at fault for outlasting its lease`,
+    events: ['of billing expired', 'mailer took', 'billing tried', 'guard withheld', 'be mailer'],
   },
   'a dead holder': {
     kind: 'stuck-lock',
