@@ -476,6 +476,7 @@ export class Examination {
 
   /** A lapsed holder that compares the owner itself sends a GET, and then no release. */
   #examineCheck(subject: Subject, current: Lease | undefined): void {
+    this.#report.excuseWait(subject);
     // StackExchange.Redis' `LockRelease` sends WATCH before its GET.
     const isWatched = this.keyspace.isWatched(subject.db, subject.key);
     // Any other GET may read a cache, unless the client has released such a lock after one.
@@ -508,9 +509,11 @@ export class Examination {
     if (!this.#mayMeetLapses) return;
     const { db } = call;
     for (const key of this.#runner.keysOf(call)) {
-      if (this.#findUnjudgedLapses(key) === undefined) continue;
+      if (this.state.lapses.find(key) === undefined) continue;
       // If the call has met a lease, it has been examined as an encounter.
-      if (this.#findMetLease({ db, key }) === undefined) this.#examineMiss({ db, key }, action);
+      const isMiss = !this.#report.hasJudged(key) && this.#findMetLease({ db, key }) === undefined;
+      if (isMiss) this.#examineMiss({ db, key }, action);
+      this.#report.excuseWait({ db, key });
     }
   }
 

@@ -55,9 +55,7 @@ export class Reporter {
     const { lapse } = suspicion;
     const current = this.#request.keyspace.findStored(lapse.lease.db, lapse.lease.key);
     const isReleased = action === 'release';
-    // Our own queue has cost the holder its lease, so its later clean-up is no fault either.
-    if (lapse.reported === undefined && this.#hasArrivedInTime(lapse))
-      return this.#update(lapse, { isReleased, reported: 'proven' }, {});
+    this.excuseWait(lapse.lease);
     let finding: Finding | undefined;
     // If another client has ended the lease, that client is to blame, and not the holder.
     if (lapse.ending !== 'expired') this.#reportLoss(suspicion, action, current);
@@ -65,6 +63,16 @@ export class Reporter {
     // A watchdog repeats its failed extension, and the replicas would learn nothing from that.
     if (finding === undefined && !isReleased) return;
     this.#update(lapse, { isReleased, metToken: current?.token }, { finding });
+  }
+
+  /** If the sender's lease has expired while the request waited, its clean-up is no fault. */
+  excuseWait(subject: Subject): void {
+    const { state, keyspace, sender } = this.#request;
+    for (const lapse of state.lapses.of(subject, keyspace.nowMs)) {
+      if (lapse.reported === 'proven' || !this.#hasArrivedInTime(lapse)) continue;
+      if (isSameClient(sender, lapse.holder) || this.#request.names(lapse.owners))
+        this.#update(lapse, { isReleased: false, reported: 'proven' }, {});
+    }
   }
 
   /** Records a release that is no evidence of a fault, such as the reset of Laravel's throttle. */

@@ -22,6 +22,12 @@ describe.each([
     expect(clinic.summary()).toEqual([]);
   });
 
+  test.each(['GET k', 'EXPIRE k 3'])('also excuses the clean-up if it is %s', (line) => {
+    const clinic = queue(line, 500);
+    expect(clinic.billing.say('KUNLOCK k a')).toBe(0);
+    expect(clinic.groups().filter(({ serious }) => serious)).toEqual([]);
+  });
+
   test('is serious if it arrived late', () => {
     expect(queue('KEXTEND k a 3000', 5_000).summary()).toEqual(['late-holder billing 1 !']);
   });

@@ -16,7 +16,7 @@ const ttlMs = 1_000;
 type Args = readonly string[];
 
 /** Yields commands, and receives their replies. */
-type Commands<Result = unknown> = Generator<Args, Result, unknown>;
+type Commands = Generator<Args, void, unknown>;
 
 const releases = {
   *script(owner) {
