@@ -1,9 +1,11 @@
 # docs/operate/kubernetes.md is the guide to this chart.
 
 image:
-  # Required. There is no published image, so build one with deploy/Dockerfile.
+  # There is no published image, so build one with deploy/Dockerfile. If this is empty, the pods
+  # use the image `fencepost`, which must already be on their machines.
   repository: ''
-  # If this is empty, the tag is the chart's appVersion. A number needs quotes, or --set-string.
+  # If this is empty, a repository gets the chart's appVersion as its tag.
+  # A number needs quotes, or --set-string.
   tag: ''
   # If this is empty, Kubernetes chooses by the tag.
   pullPolicy: ''

@@ -102,8 +102,12 @@ describe.skipIf(lacks('helm'))('the chart', () => {
     expect(() => render(values)).toThrow(new RegExp(`schema.*${name}`, 's'));
   });
 
-  test('has no default image', () => {
-    expect(() => render({ image: {} })).toThrow('set image.repository');
+  test.each([
+    [{}, 'fencepost'],
+    [{ tag: 'mine' }, 'fencepost:mine'],
+  ])('without a repository, %o gives the image of 0.6.0', (image, name) => {
+    const [{ spec }] = render({ image })('StatefulSet');
+    expect(spec.template.spec.containers[0].image).toBe(name);
   });
 
   test.each([

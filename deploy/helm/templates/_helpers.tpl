@@ -12,8 +12,8 @@
 {{- end }}
 
 {{/*
-The chart of 0.6.0 defaulted to the repository `fencepost`, and to no tag. A release that runs with
-one of those defaults keeps it, because its registry may have no other image.
+Without a repository, the image is `fencepost` without a tag, as in 0.6.0. A running release
+that has no tag keeps its image, because its registry may have no other.
 */}}
 {{- define "fencepost.image" -}}
 {{- $set := lookup "apps/v1" "StatefulSet" .Release.Namespace (include "fencepost.name" .) }}
@@ -22,12 +22,9 @@ one of those defaults keeps it, because its registry may have no other image.
   {{- if eq .name "fencepost" }}{{ $current = .image }}{{ end }}
 {{- end }}
 {{- $repository := .Values.image.repository | default (regexFind "^fencepost(:[^/]*)?$" $current | splitList ":" | first) }}
-{{- if not $repository }}
-  {{- fail (printf "set image.repository. There is no published image, so build one and push it with the tag %s, as docs/operate/kubernetes.md shows. In an upgrade, --reset-then-reuse-values keeps your earlier values" .Chart.AppVersion) }}
-{{- end }}
-{{- $isComplete := or (contains ":" (base $repository)) (eq $repository $current) }}
+{{- $isComplete := or (not $repository) (contains ":" (base $repository)) (eq $repository $current) }}
 {{- $tag := .Values.image.tag | default (ternary "" .Chart.AppVersion $isComplete) }}
-{{- printf "%s:%s" $repository $tag | trimSuffix ":" }}
+{{- printf "%s:%s" ($repository | default "fencepost") $tag | trimSuffix ":" }}
 {{- end }}
 
 {{/* The value of --tls-cluster. Clients have the same choice as the nodes. */}}
