@@ -42,10 +42,6 @@ export function readNodeSettings(draft: Draft): NodeSettings {
     }
   }
   readSecretFile(config.text('cluster-secret-file'), readFile);
-  for (const [name, reason] of Object.entries(installerSettings)) {
-    if (!values.has(name) || (name === 'dir' && values.get(name) === dataFolder)) continue;
-    throw refusal(`'${name}' in ${configFile} would have no effect, so remove it: ${reason}`);
-  }
   const ports = [...values].filter(([name, value]) => /(^|-)port$/.test(name) && value !== '0');
   for (const [name, port] of ports) {
     const other = ports.find((each) => each[0] !== name && each[1] === port);
@@ -54,10 +50,17 @@ export function readNodeSettings(draft: Draft): NodeSettings {
   return { config, values, files };
 }
 
+export function warnOfIgnoredSettings(values: NodeSettings['values']): void {
+  for (const [name, reason] of Object.entries(installerSettings)) {
+    if (!values.has(name) || (name === 'dir' && values.get(name) === dataFolder)) continue;
+    writeError(`warning: '${name}' in ${configFile} has no effect, so remove it: ${reason}`);
+  }
+}
+
 const dataFolder = '/var/lib/fencepost';
 
 /** The unit and /etc/fencepost.env override these. */
-const installerSettings = {
+export const installerSettings: Readonly<Record<string, string>> = {
   dir: `the service uses ${dataFolder}, where you can mount another disk`,
   bind: 'each node listens on its own address',
   'peer-bind': 'each node listens on its own address',

@@ -12,7 +12,13 @@ import {
   restoreCommand,
   writeRestoreJob,
 } from './restore-job.ts';
-import { configFile, readNodeSettings, writeClientSettings, writePeers } from './settings.ts';
+import {
+  configFile,
+  readNodeSettings,
+  warnOfIgnoredSettings,
+  writeClientSettings,
+  writePeers,
+} from './settings.ts';
 import type { SetupFlags } from './setup-command.ts';
 import { tryCertificates } from './try-certificates.ts';
 import {
@@ -66,7 +72,8 @@ async function update(
   const expiry = updateCertificate(draft, { hosts, formerHosts, renews: flags.renew === true });
   if (peersOf(members) !== peersOf(known)) writePeers(draft, members);
 
-  const { config, files: names } = readNodeSettings(draft);
+  const { config, values, files: names } = readNodeSettings(draft);
+  warnOfIgnoredSettings(values);
   await tryCertificates(draft, config, members);
   const job = await findRestoreJob(draft, flags, config);
   const files = new Map([...names].map((name) => [name, draft.read(name)]));

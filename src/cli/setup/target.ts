@@ -8,7 +8,13 @@ import { archiveChecksums } from './archives.ts';
 import { type Draft, refusal } from './draft.ts';
 import { addToHistory, type History, readHistory } from './history.ts';
 import { type Member, membersOf, peersOf } from './members.ts';
-import { configFile, findName, type NodeSettings, readNodeSettings } from './settings.ts';
+import {
+  configFile,
+  findName,
+  installerSettings,
+  type NodeSettings,
+  readNodeSettings,
+} from './settings.ts';
 import type { ApplyFlags } from './setup-command.ts';
 import { checkAdministrator, currentUsers, findUsers } from './users.ts';
 
@@ -100,7 +106,7 @@ function comparedSettings({ values }: NodeSettings): ReadonlyMap<string, string>
     [...values].filter(([name, value]) => {
       const isAutomatic = value === '0' && ['maxmemory', 'partitions'].includes(name);
       const isFile = name === 'config-file' || findName(value) !== undefined;
-      return name !== 'peers' && !isFile && !isAutomatic;
+      return name !== 'peers' && !isFile && !isAutomatic && !(name in installerSettings);
     }),
   );
 }

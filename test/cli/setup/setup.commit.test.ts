@@ -137,10 +137,13 @@ test.for([
 });
 
 test.for(['dir /var/ssd', 'BIND 0.0.0.0', 'peer-bind ::', 'node-id 2', 'member-file /m'])(
-  '%s is refused, because the installer would override it',
+  '%s works as in 0.6.0, with a warning that the installer overrides it',
   async (line) => {
     write('fencepost/fencepost.conf', `${read('fencepost/fencepost.conf')}${line}\n`);
-    await expect(setUp(folder, [], {})).rejects.toThrow('would have no effect');
+    const stderr = vi.spyOn(process.stderr, 'write').mockReturnValue(true);
+    await setUp(folder, [], {});
+    expect(stderr).toHaveBeenCalledWith(expect.stringContaining('has no effect'));
+    stderr.mockRestore();
   },
 );
 
