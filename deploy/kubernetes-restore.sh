@@ -36,6 +36,7 @@ delete_pod() { kube delete "pod/$pod" "pvc/$pod-data" --ignore-not-found --timeo
 in_pod() { kube exec "$pod" -c fencepost -- "$@"; }
 upload() { kube exec -i "$pod" -c fencepost -- sh -c "cat > /upload/$1"; }
 image_has() { help=$(in_pod fencepost "$1" --help) || exit; echo "$help" | grep -q -e "$2"; }
+may() { ! kube auth can-i "$@" 2>/dev/null | grep -q '^no'; }
 has_users() { grep -aq '^user ' "$users"; }
 fail() { printf '%s\n' "$1" >&2 && exit 1; }
 
@@ -92,7 +93,7 @@ read_users() {
   if image_has backup --users; then in_pod fencepost backup --users /upload/current; return; fi
   in_pod cat /upload/current >"$folder/current"
   fencepost backup --users "$folder/current" ||
-    fail "The image is older than this script, so install this release's fencepost on this machine."
+    fail "The image is older than this script, so use the script of the image's release, or install this release's fencepost here."
 }
 
 # Writes the file $users, which stays empty if the users are unknown. The nodes come before the
@@ -104,7 +105,7 @@ choose_users() {
     [ -s "$users" ] || [ "${ready:-0}" = 0 ] ||
       fail "The cluster is running, but its users can't be read. See docs/operate/kubernetes.md#restore-a-backup."
   fi
-  [ -s "$users" ] || kube get secret "$record" --ignore-not-found \
+  [ -s "$users" ] || [ -z "$record" ] || kube get secret "$record" --ignore-not-found \
     -o 'go-template={{with .data.users}}{{base64decode .}}{{end}}' >"$users"
   if has_users; then
     head -n 1 "$users" | sed 's/^# \(.*\)/Keeping \1./'
@@ -154,6 +155,9 @@ users=$folder/users warning=''
 outcome='The restore has failed. The cluster and its data are unchanged.'
 trap finish EXIT
 trap 'exit 1' HUP INT TERM
+for verb in get create patch delete; do may $verb "secret/$name.restore" || record=''; done
+[ -n "$record" ] ||
+  echo "WARNING: Your role can't manage secrets, so after an interruption, the current users are lost, and nothing keeps Helm from starting the nodes." >&2
 
 if [ -n "$claim" ]; then
   kube get pvc "$claim" >/dev/null
@@ -175,15 +179,19 @@ delete_pod
 
 echo '2. Stopping the cluster.'
 encoded=$(base64 <"$users")
-kube apply --server-side -f - >/dev/null <<END
+[ -z "$record" ] || kube apply --server-side -f - >/dev/null <<END
 apiVersion: v1
 kind: Secret
 metadata: { name: $record, labels: { app: $name } }
 data: { users: '$(echo "$encoded" | tr -d '\n')' }
 END
 # After a restore, no upgrade may continue a failed installation, which would create a cluster.
-members=$(kube get configmap "$name-members" --ignore-not-found -o name)
-[ -z "$members" ] || kube patch "$members" -p 'data: { creates: "false" }' >/dev/null
+if may get "configmap/$name-members" && may patch "configmap/$name-members"; then
+  members=$(kube get configmap "$name-members" --ignore-not-found -o name)
+  [ -z "$members" ] || kube patch "$members" -p 'data: { creates: "false" }' >/dev/null
+else
+  echo "WARNING: Your role can't patch the ConfigMap $name-members. If the chart's installation has failed, set its key creates to false." >&2
+fi
 outcome='The restore is incomplete, and the cluster is stopped. Run the same command again.'
 kube scale statefulset "$name" --replicas 0
 kube delete pod -l "app=$name" --ignore-not-found --timeout 20m ||
@@ -210,7 +218,7 @@ done
 echo '4. Starting the cluster.'
 kube scale statefulset "$name" --replicas "$count"
 outcome="The backup is restored, but the pods aren't ready yet. Their logs say why."
-kube delete secret "$record" >/dev/null
+[ -z "$record" ] || kube delete secret "$record" >/dev/null
 kube rollout status statefulset "$name" --timeout 10m
 outcome='The backup is restored, and the cluster is ready.'
 forget_scaling

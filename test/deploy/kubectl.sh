@@ -13,6 +13,8 @@ case $* in
       set -- "$@" "$(printf '%s\n' "$word" | sed "$replacements")"
     done
     FENCEPOST_DATA=$POD/data exec "$@" ;;
+  auth*) echo "$ALLOWED" ;;
+  *secret* | *configmap* | apply*) [ "$ALLOWED" = yes ] ;;
   *FENCEPOST_PEERS*) echo 1=127.0.0.1:17379 ;;
   *eplicas\}) echo 1 ;;
   *' -f -'*) cat >/dev/null ;;

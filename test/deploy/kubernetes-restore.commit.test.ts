@@ -11,7 +11,14 @@ import { temporaryFolder } from '../store/temporary-folder.ts';
 
 /* `npm run guests -- kubernetes` runs the script with the real kubectl. */
 
-test('the restore script waits, and keeps the current users, without requirepass', async () => {
+test('the restore script waits, and keeps the current users, without requirepass', () =>
+  expectRestore('yes'));
+
+test('it also works with the role that 0.6.0 needed', { tags: 'nightly' }, () =>
+  expectRestore('no'),
+);
+
+async function expectRestore(mayManageSecrets: 'yes' | 'no') {
   const pod = temporaryFolder();
   const cwd = repositoryFolder();
   fs.mkdirSync(pod);
@@ -32,6 +39,7 @@ test('the restore script waits, and keeps the current users, without requirepass
     ...productEnvironment(),
     PATH: `${pod}:${process.env.PATH}`,
     POD: pod,
+    ALLOWED: mayManageSecrets,
     IMAGE: fencepostCommand,
     FENCEPOST_PORT: `${server.port}`,
     FENCEPOST_REQUIREPASS: 'secret',
@@ -42,6 +50,7 @@ test('the restore script waits, and keeps the current users, without requirepass
       env,
     });
   const refusal = await restore().catch((failure) => failure);
+  expect(refusal.stderr.includes('WARNING')).toBe(mayManageSecrets === 'no');
   expect(refusal.stdout).toMatch(/suggest -w 3600\..*'order:\*' 1h/s);
   expect(fs.readFileSync(join(pod, 'calls'), 'utf8')).not.toContain('scale');
 
@@ -49,4 +58,4 @@ test('the restore script waits, and keeps the current users, without requirepass
   expect((await runMain(['backup', '--users', join(pod, 'data')])).stdout).toMatch(
     /^user app on .*#5e8848\w+ ~app:\* .*\+@lock\nuser default on nopass .*\n$/,
   );
-});
+}

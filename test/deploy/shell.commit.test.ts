@@ -8,9 +8,6 @@ import { lacks } from '../harness/requirements.ts';
 const cwd = repositoryFolder();
 const read = (file: string): string => fs.readFileSync(join(cwd, file), 'utf8');
 
-/** ShellCheck only looks for errors in these scripts. */
-const setupScripts = ['deploy/install.sh', 'deploy/restore.sh', 'deploy/restore-node.sh'];
-
 test.skipIf(lacks('shellcheck'))('ShellCheck accepts every shell script', () => {
   const check = (args: string[], input = '') =>
     spawnSync('shellcheck', args, { cwd, input, encoding: 'utf8' });
@@ -18,8 +15,7 @@ test.skipIf(lacks('shellcheck'))('ShellCheck accepts every shell script', () => 
     .flatMap(filesIn)
     .filter((file) => file.endsWith('.sh') || file.startsWith('.ci/'));
   expect(scripts).toContain('deploy/install.sh');
-  expect(check(['-S', 'error', ...setupScripts]).stdout).toBe('');
-  const { stdout, status } = check(scripts.filter((file) => !setupScripts.includes(file)));
+  const { stdout, status } = check(scripts);
   expect({ stdout, status }).toEqual({ stdout: '', status: 0 });
   expect(check(['-'], '#!/bin/sh\nrm $1\n').stdout).toContain('SC2086');
 });
