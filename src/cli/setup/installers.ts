@@ -12,6 +12,8 @@ import { shellWord } from './settings.ts';
 /* The folders `node-1`, `node-2` and so on. They contain only copies, so each run replaces them. */
 
 interface Installation {
+  /** Whether this run creates the cluster's folder. */
+  readonly isNew: boolean;
   readonly members: readonly Member[];
   readonly httpPort: number;
   readonly archives: readonly string[];
@@ -29,10 +31,11 @@ export function writeInstallers(draft: Draft, installation: Installation): void 
   }
   const installer = readScript('install.sh');
   const check = fs.readFileSync(join(packageFolder, 'dist/cli/setup/machine-check.js'));
-  const revisions = addRevision(draft, [
-    ...files.values(),
-    ...archives.map((it) => draft.read(it)),
-  ]);
+  const revisions = addRevision(
+    draft,
+    [...files.values(), ...archives.map((it) => draft.read(it))],
+    installation.isNew,
+  );
   const httpOf = ({ host }: Member) => withPort(host, httpPort);
   for (const member of members) {
     const folder = folderOf(member);

@@ -84,9 +84,17 @@ function findUnseenRevision(): string | undefined {
   const changes = changed.flatMap((name) => [`replace ${name}`, ...changedSettings(name)]);
   if (given['new-program']) changes.push(`replace the program with its ${given['new-program']}`);
   if (changes.length === 0) return undefined;
-  return [
+  const difference = [
     "your folder hasn't seen what is installed here, so it may be an old copy. It would:",
     ...changes.map((change) => `  ${change}`),
+  ].join('\n');
+  if (linesOf(read('revisions')).includes('untracked') && !process.stdin.isTTY) {
+    const advice = 'Continuing, because the folder had no file "revisions". Keep that file.';
+    process.stderr.write(`node ${given.id}: warning: ${difference}\n${advice}\n`);
+    return undefined;
+  }
+  return [
+    difference,
     'This node is unchanged. Use the newest folder, or copy the changes that you want to keep into',
     `yours, run "echo ${revision} >> revisions" there, and repeat "fencepost cluster setup".`,
   ].join('\n');

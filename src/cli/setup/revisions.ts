@@ -10,8 +10,12 @@ import type { Draft } from './draft.ts';
 
 const file = 'revisions';
 
-/** Returns the file's new text, which ends with the revision of these contents. */
-export function addRevision(draft: Draft, contents: readonly Buffer[]): string {
+/**
+ * Returns the installers' list, which ends with the revision of these contents. It starts with
+ * `untracked` if the folder had none, as in a pipeline that was written for 0.7.0 or earlier.
+ */
+export function addRevision(draft: Draft, contents: readonly Buffer[], isNew: boolean): string {
+  const isTracked = isNew || draft.has(file);
   const { lines = [] } = draft.has(file) ? decodeSavedText(draft.read(file), file) : {};
   // Skips anything else, such as the markers of a merge conflict.
   const seen: string[] = lines.join(' ').match(/[\da-f]{12}-[\da-f]{12}/g) ?? [];
@@ -19,7 +23,7 @@ export function addRevision(draft: Draft, contents: readonly Buffer[]): string {
   if (!seen.at(-1)?.startsWith(content)) seen.push(`${content}-${shortHash(seen.join())}`);
   const text = `${seen.join('\n')}\n`;
   draft.write(file, text);
-  return text;
+  return isTracked ? text : `untracked\n${text}`;
 }
 
 export function shortHash(content: string | Buffer): string {

@@ -94,7 +94,7 @@ async function update(
   writeClientSettings(draft, members, config);
   draft.create('.gitignore', () => ignoredFiles);
   const archives = chooseArchives(draft);
-  writeInstallers(draft, { members, files, archives, httpPort: config.number('http-port') });
+  writeInstallers(draft, { isNew, members, files, archives, httpPort: config.number('http-port') });
   const report = [
     ...describeMembers(known, members),
     `The certificate is valid until ${expiry.toISOString().slice(0, 10)}.`,

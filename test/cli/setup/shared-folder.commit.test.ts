@@ -43,6 +43,13 @@ test('an old copy brings a removed setting back only after the printed command',
   expect(await install('b')).toBe('');
 });
 
+test('a pipeline that keeps no revisions, as for 0.7.0, only gets a warning', async () => {
+  expect(await install('a')).toBe('');
+  sh(`rm a/revisions; echo max-ttl 5000 >> a/${config}`);
+  expect(await install('a')).toMatch(/warning: .*\+ max-ttl 5000/s);
+  expect(sh(`cat etc/${config}`)).toContain('max-ttl 5000');
+});
+
 test('cluster.env names its own folder, also in a copy, and from another folder', async () => {
   expect(authority('cp -r a b; cd b; . ./cluster.env')).toBe(`${root}/b/ca.crt`);
   await setup('b');
