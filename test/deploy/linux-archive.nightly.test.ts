@@ -3,14 +3,14 @@ import { fencepostVersion } from '../../src/telemetry/version.ts';
 import { buildArchive, findOfficialNode, linuxArchive } from '../harness/linux-archive.ts';
 import { blocksOf } from '../harness/manual.ts';
 import { repositoryFolder } from '../harness/product.ts';
-import { buildRelease, lacksRelease, lastRelease } from '../harness/release-build.ts';
+import { buildRelease, lacksRelease, lastNpmRelease } from '../harness/release-build.ts';
 import { lacks } from '../harness/requirements.ts';
 import { Site } from '../harness/site.ts';
 
 const slow = { timeout: 600_000 };
 const cannotRun =
   lacks('official-node', () => (findOfficialNode() ? undefined : 'no node can be bundled')) ||
-  lacksRelease(lastRelease);
+  lacksRelease(lastNpmRelease);
 
 describe.skipIf(cannotRun)('the Linux archive', slow, () => {
   let site: Site;
@@ -86,7 +86,7 @@ describe.skipIf(cannotRun)('the Linux archive', slow, () => {
     );
     site.writeArchive('/missing');
     await expect(install()).rejects.toThrow("doesn't run on this machine");
-    site.writeArchive(await buildRelease(lastRelease));
+    site.writeArchive(await buildRelease(lastNpmRelease));
     await expect(install()).rejects.toThrow('contains version');
     const other = process.arch === 'x64' ? 'arm64' : '"x64"';
     await site.paste(`mv ${linuxArchive} ${linuxArchive.replace(process.arch, other)}`);

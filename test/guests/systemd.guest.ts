@@ -3,7 +3,7 @@ import { expect, onTestFinished, test } from 'vitest';
 import { buildArchive, linuxArchive } from '../harness/linux-archive.ts';
 import { blocksOf, blockWith, oldBlocksOf, printedCommands } from '../harness/manual.ts';
 import { repositoryFolder } from '../harness/product.ts';
-import { buildRelease, lastRelease } from '../harness/release-build.ts';
+import { buildRelease, lastNpmRelease } from '../harness/release-build.ts';
 import { Guest } from './guest.ts';
 import { paths, shell } from './host.ts';
 import { Workers } from './workers.ts';
@@ -11,7 +11,7 @@ import { Workers } from './workers.ts';
 /*
  * Follows docs/operate/production.md, and the guides that continue with its cluster. The host is
  * the workstation. On the machines, the reader is an ordinary user with sudo. They have
- * Node.js only while they run the last release.
+ * Node.js only while they run 0.6.0.
  */
 
 const first = new Guest({ number: 1 });
@@ -191,14 +191,14 @@ test('two machines that return after a recovery never grant a held lock', async 
   await expect.poll(() => onWorkstation('fencepost call KGET payout')).toContain(String(token));
 });
 
-test('a cluster of the last release moves to the Linux archive, under load', async () => {
+test('a cluster of 0.6.0 moves to the Linux archive, under load', async () => {
   await startLastRelease();
   const before = await runtimes();
   expect(before).toEqual(machines.map(() => '/opt/node/bin/node\n'));
   await upgrade('from-npm');
 });
 
-test('a node goes back to the last release', async () => {
+test('a node goes back to 0.6.0', async () => {
   await onWorkstation(`scp fencepost-*.tgz ${third.address}:`);
   await on([third], blocksOf('Back to', 'upgrade').join(''));
   await waitForCluster();
@@ -319,13 +319,13 @@ async function expectRestored(name: string, oldToken: number): Promise<void> {
   expect(Number(/"token"\n.* (\d+)/.exec(lock)?.[1])).toBeGreaterThan(oldToken);
 }
 
-/** Erases the machines and the folder, and follows the last release's production guide. */
+/** Erases the machines and the folder, and follows 0.6.0's production guide. */
 async function startLastRelease(): Promise<void> {
-  const release = await buildRelease(lastRelease);
+  const release = await buildRelease(lastNpmRelease);
   await shell(`tar -xf ${paths.archive}
     rm -r package/{bin,dist,deploy}
     cp -r ${release}/{bin,dist,package.json} package
-    git -C ${repositoryFolder()} archive ${lastRelease} deploy | tar -x -C package
+    git -C ${repositoryFolder()} archive ${lastNpmRelease} deploy | tar -x -C package
     find workstation -mindepth 1 -maxdepth 1 ! -name bin ! -name '*-linux-*' -exec rm -r {} +`);
   for (const machine of machines) {
     await machine.run(`systemctl disable --now fencepost

@@ -15,12 +15,16 @@ export const releases = {
   '70d69a75': '70d69a752403bdc89ecab5b9dd6a860381e0bc49',
   '19817d46': '19817d46ec5a88ad2af955a26078b0315e3d254e',
   c1d39984: 'c1d39984637ae29e804c8be13e79d085a2d001b7',
+  '61daf2e3': '61daf2e38ca4d6c137f7fe05b353acc59331683d',
 } as const;
 
 export type Release = keyof typeof releases;
 
 /** The release from which a cluster upgrades to this build one node at a time. */
-export const lastRelease = 'c1d39984' satisfies Release;
+export const lastRelease = '61daf2e3' satisfies Release;
+
+/** 0.6.0, the last release without a Linux archive. */
+export const lastNpmRelease = 'c1d39984' satisfies Release;
 
 /** Returns whether a test of a release must be skipped, as in a shallow clone. See `lacks`. */
 export function lacksRelease(release: Release): boolean {

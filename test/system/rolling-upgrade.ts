@@ -35,7 +35,8 @@ const stepsFrom = {
   cbe0c65c: lastThree,
   '70d69a75': lastTwo,
   '19817d46': [lastStep],
-  c1d39984: [],
+  c1d39984: [lastStep],
+  '61daf2e3': [],
 } satisfies Partial<Record<Release, readonly Step[]>>;
 
 /**

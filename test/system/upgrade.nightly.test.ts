@@ -1,6 +1,6 @@
 import { test } from 'vitest';
 import { upgradeUnderLoad } from './rolling-upgrade.ts';
 
-test('an upgrade from c1d39984 keeps all votes, without errors or alarms', async (context) => {
-  await upgradeUnderLoad('c1d39984', context);
+test('an upgrade from 61daf2e3 keeps all votes, without errors or alarms', async (context) => {
+  await upgradeUnderLoad('61daf2e3', context);
 }, 600_000);
