@@ -81,12 +81,20 @@ check_wait() {
   exit 64
 }
 
+# If one pod withholds its data, another one's users are still newer than the backup's.
+save_survivors() {
+  for some in "$hosts" $(echo "$hosts" | tr , ' '); do
+    ! in_pod fencepost backup /upload/current --node "$some" --from-survivors >/dev/null || return 0
+  done
+  return 1
+}
+
 # Prints the nodes' users as an ACL file, or nothing if no node provides its data. ACL LIST needs
 # a majority, and its output would detach the password of `default` from the secret.
 read_users() {
   set -- fencepost backup /upload/current --node "$hosts"
   if in_pod "$@" >/dev/null 2>&1; then origin='the cluster'
-  elif in_pod "$@" --from-survivors >/dev/null; then origin='the surviving nodes'
+  elif save_survivors; then origin='the surviving nodes'
   else return 0
   fi
   echo "# the users that $origin had on $(date -u)"

@@ -4,7 +4,7 @@ set -efu
 umask 077
 cd "$(dirname "$0")"
 # Only the first node has the last three.
-id='' wait='' aclfile='' tokens_above=''
+id='' http='' wait='' aclfile='' tokens_above=''
 # shellcheck source=/dev/null
 . ./node.env
 
@@ -22,6 +22,9 @@ inspect() {
   grep -s . $data-machine/restores > state || true
   [ ! -e $data/identity ] || cmp -s $data/identity $data-machine/restored-identity ||
     echo "identity $(base64 -w 0 $data/identity)" >> state
+  for scheme in https http; do
+    ! curl -fgks --noproxy '*' --max-time 5 -o /dev/null "$scheme://$http/readyz" || echo ready >> state
+  done
   chown "$(stat -c %u .)" state
 }
 

@@ -5,7 +5,7 @@
 set -efu
 cd "$(dirname "$0")/.."
 # nodes has ID=HOST for each node, lowest ID first.
-nodes='' job=''
+nodes='' job='' runtime='' program=''
 # shellcheck source=/dev/null
 . ./restore-job/plan.env
 first=${nodes%% *}
@@ -15,7 +15,7 @@ main() {
   trap 'echo "$outcome" >&2' EXIT
   trap 'exit 1' HUP INT TERM
   echo '1. Checking the machines and the backup.'
-  fencepost cluster setup --restore-check lost
+  check lost
   has_run=false
   for node in $nodes; do inspect "${node%=*}" "${node#*=}"; done
   if $has_run; then
@@ -41,7 +41,7 @@ inspect() {
 }
 
 replace_data() {
-  fencepost cluster setup --restore-check data
+  check data
   ssh "${first#*=}" tee "node-${first%=*}/replaces" < restore-job/replaces > /dev/null
   for node in $nodes; do on "$node" restore-node.sh check; done
   outcome='The restore is incomplete, and nodes may be stopped. Run the same command again.'
@@ -49,7 +49,13 @@ replace_data() {
   for node in $nodes; do on "$node" restore-node.sh empty; done
   echo '3. Restoring the backup.'
   on "$first" restore-node.sh restore
-  fencepost cluster setup --restore-check lost
+  check lost
+}
+
+# The program that wrote this job may not be on the PATH, but a colleague may have it only there.
+check() {
+  set -- cluster setup --restore-check "$1"
+  if [ -x "$runtime" ] && [ -e "$program" ]; then "$runtime" "$program" "$@"; else fencepost "$@"; fi
 }
 
 on() { ssh -t "${1#*=}" sudo sh "node-${1%=*}/$2" ${3:+"$3"} ${4:+"$4"}; }

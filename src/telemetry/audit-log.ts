@@ -8,7 +8,6 @@ import { jsonText } from '../base/json-text.ts';
 import { limits } from '../base/limits.ts';
 import { LineLimiter } from '../base/line-limiter.ts';
 import { decodeText } from '../base/lossless-text.ts';
-import { isHoldRecord } from '../base/minimum-hold.ts';
 import { holderOf } from '../keyspace/grant.ts';
 import { splitAddress } from '../keyspace/lease.ts';
 import type { Cause, FlushEvent, LockEvent } from '../keyspace/lock-history.ts';
@@ -59,7 +58,6 @@ export class AuditLog {
   }
 
   add(key: ByteString, event: Omit<LockEvent, 'count'> | FlushEvent): void {
-    if (isHoldRecord(key)) return;
     const fields = event.kind === 'flushed' ? flushFieldsOf(event) : fieldsOf(key, event);
     const line = `${jsonText(fields)}\n`;
     // A character takes up to three bytes.

@@ -63,6 +63,10 @@ describe.skipIf(process.platform !== 'linux')('an installed node', { timeout: 40
     await site.on(1, 'systemctl start');
     await untilOk();
     await expect(site.paste(restore)).rejects.toThrow('is outdated');
+    await site.paste(`cp -a . ../locked-out; cd ../locked-out
+      rm history.json; echo wrong > admin.password; sed -i '/^user admin /d' fencepost/users.acl`);
+    const script = site.paste(`cd ../locked-out; ${restore}`, { BREAK_AFTER: '*check' });
+    await expect(script).rejects.toThrow('the outage may be over');
   });
 
   test.skipIf(lacks('script'))("asks before it takes another cluster's data", nightly, async () => {

@@ -7,7 +7,7 @@ import { ReplyError } from '../../client/errors.ts';
  * A lease doesn't age while the server is down, so a minimum hold can last into the next scheduled
  * run. `run` therefore records when the hold ends by the clock, and whether the job has ended.
  *
- * The record expires with the hold. It is a list, which no view or metric takes for a lock. Its key
+ * The record expires with the hold. It is a list, so the views of locks leave it out. Its key
  * starts with the lock's name, so a user's prefix covers it. Scripts read the leader's clock, so
  * the clocks of the jobs' machines don't matter.
  */

@@ -31,11 +31,8 @@ export function writeInstallers(draft: Draft, installation: Installation): void 
   }
   const installer = readScript('install.sh');
   const check = fs.readFileSync(join(packageFolder, 'dist/cli/setup/machine-check.js'));
-  const revisions = addRevision(
-    draft,
-    [...files.values(), ...archives.map((it) => draft.read(it))],
-    installation.isNew,
-  );
+  const programs = archives.map((name) => [name, draft.read(name)] as const);
+  const revisions = addRevision(draft, new Map([...files, ...programs]), installation.isNew);
   const httpOf = ({ host }: Member) => withPort(host, httpPort);
   for (const member of members) {
     const folder = folderOf(member);

@@ -92,8 +92,11 @@ async function checkLostMachine({ host, port }: Plan['lost'][number]): Promise<v
   } finally {
     socket.destroy();
   }
-  const advice = 'Run "sudo systemctl disable --now fencepost" on that machine';
-  throw refusal(`an old node is still running at ${host}, on port ${port}. ${advice}.`);
+  throw refusal(
+    `an old node is still running at ${host}, on port ${port}. To replace its cluster, run "sudo ` +
+      'systemctl disable --now fencepost" on that machine. If this restore is only a drill, or ' +
+      `another program uses that port, remove the machine from "lost" in ${planFile} instead.`,
+  );
 }
 
 async function checkData(draft: Draft, plan: Plan): Promise<void> {
@@ -105,6 +108,8 @@ async function checkData(draft: Draft, plan: Plan): Promise<void> {
         'ran setup. To replace its data anyway, repeat "fencepost cluster setup --restore".',
     );
   }
+  // The machine's own answer needs no login, certificate or open port.
+  const ready = plan.members.find(({ id }) => /^ready$/m.test(stateOf(draft, id)));
   const unrelated = plan.members.flatMap(({ id, host }) => {
     const stored = findCluster(draft, id);
     if (stored === undefined) return [];
@@ -116,10 +121,20 @@ async function checkData(draft: Draft, plan: Plan): Promise<void> {
       ? []
       : `Node ${id} at ${host} has cluster ${cluster}${state}.`;
   });
-  if (unrelated.length === 0) return;
-  writeError('warning: the backup is from another cluster, or from before an earlier restore');
+  const isUnexpected = ready !== undefined && working.size === 0;
+  if (isUnexpected) {
+    const cause = "although this folder can't log in to a working cluster";
+    writeError(`warning: node ${ready.id} is serving, ${cause}, so the outage may be over`);
+  }
+  if (unrelated.length > 0)
+    writeError('warning: the backup is from another cluster, or from before an earlier restore');
   process.stderr.write(`${[plan.backup.description, ...unrelated].join('\n')}\n`);
-  if (!process.stdin.isTTY || !process.stderr.isTTY) return;
+  if (isUnexpected || unrelated.length > 0) await confirm();
+}
+
+/** Standard error may be a pipe to `tee`, so only the input must be a terminal. */
+async function confirm(): Promise<void> {
+  if (!process.stdin.isTTY) return;
   process.stderr.write('Type "replace" to replace the nodes\' data, or anything else to cancel: ');
   const { value = '' } = await createInterface(process.stdin)[Symbol.asyncIterator]().next();
   if (value.trim() !== 'replace') throw refusal('the restore is cancelled');
@@ -127,7 +142,7 @@ async function checkData(draft: Draft, plan: Plan): Promise<void> {
 
 /** The script has fetched each machine's identity file, so a stopped node counts too. */
 function findCluster(draft: Draft, id: number): StoredCluster | undefined {
-  const [, encoded] = /^identity (\S+)/m.exec(String(draft.read(`${jobFolder}/${id}.state`))) ?? [];
+  const [, encoded] = /^identity (\S+)/m.exec(stateOf(draft, id)) ?? [];
   if (encoded === undefined) return undefined;
   fs.writeFileSync(join(draft.scratch, 'identity'), encoded, 'base64');
   try {
@@ -136,4 +151,8 @@ function findCluster(draft: Draft, id: number): StoredCluster | undefined {
     writeError(`warning: the data of node ${id} is unreadable, so it may be another cluster's`);
     return undefined;
   }
+}
+
+function stateOf(draft: Draft, id: number): string {
+  return String(draft.read(`${jobFolder}/${id}.state`));
 }

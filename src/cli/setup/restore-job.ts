@@ -8,6 +8,7 @@ import { type Backup, countKeys, readBackup } from '../../recovery/restore.ts';
 import { ownSettings } from '../connection-options.ts';
 import { writeError } from '../exit-codes.ts';
 import { describeSuggestion, formatSeconds } from '../operate/lease-wait.ts';
+import { packageFolder } from './archives.ts';
 import { userChanges } from './differences.ts';
 import { type Draft, refusal } from './draft.ts';
 import { folderOf, readScript } from './installers.ts';
@@ -154,6 +155,9 @@ export async function writeRestoreJob(
   // An unfinished job may have emptied the nodes, and then only its list names their cluster.
   if (draft.has(`${jobFolder}/restored`)) draft.write(replacesFile, '');
   addReplaced(draft, predecessors);
-  draft.write(`${jobFolder}/plan.env`, `nodes=${shellWord(nodes)}\njob=${randomUUID()}\n`);
+  const program = resolve(packageFolder, 'bin/fencepost.js');
+  const variables = { nodes, job: randomUUID(), runtime: process.execPath, program };
+  const lines = Object.entries(variables).map(([name, value]) => `${name}=${shellWord(value)}\n`);
+  draft.write(`${jobFolder}/plan.env`, lines.join(''));
   draft.write(`${jobFolder}/restore.sh`, readScript('restore.sh'));
 }

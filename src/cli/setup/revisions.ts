@@ -1,5 +1,6 @@
 import { createHash } from 'node:crypto';
 import { decodeSavedText } from '../../base/saved-text.ts';
+import { writeError } from '../exit-codes.ts';
 import type { Draft } from './draft.ts';
 
 /*
@@ -10,16 +11,32 @@ import type { Draft } from './draft.ts';
 
 const file = 'revisions';
 
+const OLD_SECRETS =
+  "warning: this folder's secrets, users or archives are those of an earlier revision, and the " +
+  'installers would bring them back. Git leaves them out, so get them from the newest folder.';
+
 /**
  * Returns the installers' list, which ends with the revision of these contents. It starts with
  * `untracked` if the folder had none, as in a pipeline that was written for 0.7.0 or earlier.
  */
-export function addRevision(draft: Draft, contents: readonly Buffer[], isNew: boolean): string {
+export function addRevision(
+  draft: Draft,
+  files: ReadonlyMap<string, Buffer>,
+  isNew: boolean,
+): string {
   const isTracked = isNew || draft.has(file);
   const { lines = [] } = draft.has(file) ? decodeSavedText(draft.read(file), file) : {};
   // Skips anything else, such as the markers of a merge conflict.
   const seen: string[] = lines.join(' ').match(/[\da-f]{12}-[\da-f]{12}/g) ?? [];
-  const content = shortHash(contents.map(shortHash).join());
+  const hashOf = (isInGit: boolean): string => {
+    const some = [...files].filter(([name]) => /\.(conf|crt)$/.test(name) === isInGit);
+    return shortHash(some.map(([, bytes]) => shortHash(bytes)).join()).slice(0, 6);
+  };
+  // "git pull" brings a colleague's revision, but not its secrets and archives.
+  const outsideGit = hashOf(false);
+  const matchAt = seen.findLastIndex((revision) => revision.startsWith(outsideGit));
+  if (matchAt >= 0 && matchAt < seen.length - 1) writeError(OLD_SECRETS);
+  const content = outsideGit + hashOf(true);
   if (!seen.at(-1)?.startsWith(content)) seen.push(`${content}-${shortHash(seen.join())}`);
   const text = `${seen.join('\n')}\n`;
   draft.write(file, text);

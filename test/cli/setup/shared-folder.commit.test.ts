@@ -50,6 +50,17 @@ test('a pipeline that keeps no revisions, as for 0.7.0, only gets a warning', as
   expect(sh(`cat etc/${config}`)).toContain('max-ttl 5000');
 });
 
+test('setup warns if a revision has arrived without its secrets', async () => {
+  const stderr = vi.spyOn(process.stderr, 'write').mockReturnValue(true);
+  onTestFinished(() => stderr.mockRestore());
+  sh("cp -r a b; echo 'user new off' >> a/fencepost/users.acl");
+  await setup('a');
+  expect(stderr.mock.calls.join()).not.toContain('earlier revision');
+  sh('cp a/revisions b');
+  await setup('b');
+  expect(stderr.mock.calls.join()).toContain('earlier revision');
+});
+
 test('cluster.env names its own folder, also in a copy, and from another folder', async () => {
   expect(authority('cp -r a b; cd b; . ./cluster.env')).toBe(`${root}/b/ca.crt`);
   await setup('b');
