@@ -95,6 +95,7 @@ read_users() {
   set -- fencepost backup /upload/current --node "$hosts"
   if in_pod "$@" >/dev/null 2>&1; then origin='the cluster'
   elif save_survivors; then origin='the surviving nodes'
+    [ "$some" = "$hosts" ] || warning="WARNING: The users are only those of $some, which may lack recent changes."
   else return 0
   fi
   echo "# the users that $origin had on $(date -u)"

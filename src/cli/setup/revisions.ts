@@ -34,10 +34,10 @@ export function addRevision(
   };
   // "git pull" brings a colleague's revision, but not its secrets and archives.
   const outsideGit = hashOf(false);
-  const matchAt = seen.findLastIndex((revision) => revision.startsWith(outsideGit));
-  if (matchAt >= 0 && matchAt < seen.length - 1) writeError(OLD_SECRETS);
   const content = outsideGit + hashOf(true);
   if (!seen.at(-1)?.startsWith(content)) seen.push(`${content}-${shortHash(seen.join())}`);
+  const matchAt = seen.slice(0, -1).findLastIndex((revision) => revision.startsWith(outsideGit));
+  if (matchAt >= 0 && matchAt < seen.length - 2) writeError(OLD_SECRETS);
   const text = `${seen.join('\n')}\n`;
   draft.write(file, text);
   return isTracked ? text : `untracked\n${text}`;

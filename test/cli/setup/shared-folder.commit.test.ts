@@ -58,7 +58,8 @@ test('setup warns if a revision has arrived without its secrets', async () => {
   expect(stderr.mock.calls.join()).not.toContain('earlier revision');
   sh('cp a/revisions b');
   await setup('b');
-  expect(stderr.mock.calls.join()).toContain('earlier revision');
+  await setup('b');
+  expect(stderr.mock.calls.join().match(/earlier revision/g)).toHaveLength(2);
 });
 
 test('cluster.env names its own folder, also in a copy, and from another folder', async () => {
