@@ -83,7 +83,8 @@ function runOnRedlockPort(
   if (flushesList) return FLUSHES_LIST;
   if (changesOnlyNamed(context, args, effectCount)) return reply;
   checks ??= new OwnerChecks();
-  checks.note(context, command, args, effectCount);
+  // Only a script may prune, because a plain ZREMRANGEBYSCORE can serve as a release.
+  if (!prunes(command, args)) checks.note(context, command, args, effectCount);
   const changes = changesOf(keyspace, effectCount);
   // A client that watches a key may have compared the owner itself.
   const compared = new Set(watched.map(idOf));
@@ -193,9 +194,12 @@ function prunes({ name }: Command, [, , min = '', max = '']: Args): boolean {
 function weakenedOwners(change: KeyChange): Args {
   const { before, after, elements } = change;
   const isShorter = endsSooner(change);
-  // A value that was stored unconditionally is no lock, and `SET job done` keeps the key taken.
+  // A value that was stored unconditionally is no lock. Any overwrite counts, because the new
+  // value has no votes, so nothing would protect it from a DEL.
   if (before?.type === 'string')
-    return isAcquired(before) && (isShorter || after?.type !== 'string') ? [before.value] : [];
+    return isAcquired(before) && (isShorter || !isHeldBy(after, before.value))
+      ? [before.value]
+      : [];
   if (before?.type !== 'zset') return [];
   const names =
     elements && !isShorter

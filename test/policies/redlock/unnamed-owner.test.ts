@@ -66,7 +66,20 @@ const anyType = [
   script("redis.call('set', 'new', 1) return redis.call('del', 'k')"),
   script("redis.call('set', 'new', 1) redis.pcall('flushdb')"),
 ];
-const strings = ['GETDEL k', script("redis.call('getdel', 'k')"), 'GETEX k PX 5', 'DELEX k IFNE x'];
+const strings = [
+  'SET k free',
+  'SET k done XX KEEPTTL',
+  `SET k ${rival} XX PX 90000`,
+  'MSET k free',
+  'RENAME other k',
+  'GETSET k x',
+  'APPEND k x',
+  script("return redis.call('set', 'k', ARGV[1])", rival),
+  'GETDEL k',
+  script("redis.call('getdel', 'k')"),
+  'GETEX k PX 5',
+  'DELEX k IFNE x',
+];
 const sets = [
   ...[
     "redis.call('del', 'k')",
@@ -78,6 +91,8 @@ const sets = [
   ].map((end) => script(`redis.call('zremrangebyscore', 'k', 0, 4) ${end}`, rival)),
   'SET k free',
   'RENAME other k',
+  'ZREMRANGEBYSCORE k 1 +inf',
+  'ZREMRANGEBYSCORE k 0 9999999999999',
   'ZPOPMIN k',
   'BZPOPMIN k 1',
   'ZREMRANGEBYSCORE k -inf +inf',
@@ -131,15 +146,7 @@ describe('the safe programs of 0.6.0 and 0.7.0 keep working', () => {
     expect(sendAll(script(take, owner))).toEqual([1, 1, 1]);
   });
 
-  test.each(['XX', 'XX KEEPTTL', 'EX 86400'])('SET k done %s keeps a job claimed', (options) => {
-    const { sendAll } = start();
-    expect(sendAll(setNx)).toEqual(['OK', 'OK', 'OK']);
-    expect(sendAll(`SET k done ${options}`)).toEqual(['OK', 'OK', 'OK']);
-    expect(sendAll(`SET k ${rival} NX PX 60000`)).toEqual([null, null, null]);
-  });
-
   test.each<[Line, string[]]>([
-    ['ZREMRANGEBYSCORE k -inf 9', []],
     [script("redis.call('zremrangebyscore', 'k', '-inf', 9) return redis.call('zcard', 'k')"), []],
     [
       script("if redis.call('zcount', 'k', 9, 'inf') == 0 then return redis.call('del', 'k') end"),
