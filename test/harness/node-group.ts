@@ -371,7 +371,7 @@ export class NodeGroup {
     if (this.#options.folder === undefined) await rm(this.folder, { recursive: true, force: true });
   }
 
-  /** After a slow first election, a node replies to ECHO but still refuses most commands. */
+  /** After a slow first election, a node replies to UNWATCH but still refuses most commands. */
   async #untilUsersKnown(id: number): Promise<void> {
     await eventually(`node ${id} knows the users`, agreeMsMax, async () => {
       const reply = await this.ask(id, 'CLIENT', 'LIST');

@@ -151,20 +151,21 @@ export async function waitUntilServing(
       const { code, signal } = await server.ended();
       return `the process exited (code ${code}, signal ${signal}):\n${server.output}`;
     }
-    if (await isServing(address)) {
+    // Some tests read the statistics of Redis' commands.
+    if (await isServing(address, server.kind === 'redis' ? ['ECHO', 'hello'] : undefined)) {
       return server.isRunning ? undefined : 'the port is in use by another server';
     }
     await elapse(pollMs);
   }
-  return `no reply to ECHO within ${startMsMax} ms:\n${server.output}`;
+  return `no reply within ${startMsMax} ms:\n${server.output}`;
 }
 
 /**
- * Accepts any reply, because ECHO returns an error if the server has a password. Unlike PING, it
- * also returns an error on a node that has no cluster yet.
+ * Accepts any reply, because the server may have a password. Unlike PING and ECHO, UNWATCH
+ * returns an error on a node that has no cluster yet.
  */
-export async function isServing(place: ServerAddress): Promise<boolean> {
-  const reply = await askOnce(place, ['ECHO', 'hello'], answerMsMax);
+export async function isServing(place: ServerAddress, probe = ['UNWATCH']): Promise<boolean> {
+  const reply = await askOnce(place, probe, answerMsMax);
   const isWaiting = reply instanceof Error && /^(LOADING|CLUSTERDOWN) /.test(reply.message);
   return reply !== undefined && !isWaiting;
 }
