@@ -15,6 +15,7 @@ const folder = mkdtempSync(join(tmpdir(), 'fencepost-client-'));
 try {
   const compiler = join(root, 'node_modules/typescript/bin/tsc');
   const project = join(root, 'tsconfig.client.json');
+  /** @type {import('node:child_process').ExecSyncOptions} */
   const options = { cwd: folder, stdio: 'inherit' };
   execFileSync(process.execPath, [compiler, '-p', project, '--outDir', 'dist'], options);
   writeFileSync(join(folder, 'package.json'), `${JSON.stringify(createManifest(), null, 2)}\n`);

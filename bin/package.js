@@ -29,7 +29,7 @@ try {
   writeArchive(name, destination);
   process.stdout.write(`${name}.tar.gz\n`);
 } catch (failure) {
-  process.stderr.write(`fencepost: ${failure.message}\n`);
+  process.stderr.write(`fencepost: ${messageOf(failure)}\n`);
   process.exitCode = 1;
 } finally {
   fs.rmSync(scratch, { recursive: true, force: true });
@@ -49,7 +49,7 @@ function chooseRuntime(path) {
     return runtime;
   } catch (failure) {
     throw new Error(
-      `can't bundle ${path}: ${failure.message.trim()}\nDownload an official build for Linux ` +
+      `can't bundle ${path}: ${messageOf(failure).trim()}\nDownload an official build for Linux ` +
         'from nodejs.org, and name that file: npm run package -- --node FILE',
     );
   }
@@ -96,7 +96,7 @@ function addRuntime(folder, runtime) {
 function writeArchive(name, destination) {
   const folder = join(scratch, name);
   /** @type {() => string[]} */
-  const list = () => fs.readdirSync(folder, { recursive: true }).sort();
+  const list = () => fs.readdirSync(folder, { recursive: true, encoding: 'utf8' }).sort();
   const files = list().filter((each) => fs.statSync(join(folder, each)).isFile());
   writeChecksums(folder, files);
   const paths = ['', ...list()].map((each) => join(name, each));
@@ -110,6 +110,7 @@ function writeArchive(name, destination) {
     noDirRecurse: true,
     mtime: new Date('2000-01-01'),
     // GNU tar warns about a folder without a time.
+    /** @param {import('tar').WriteEntry} entry */
     onWriteEntry: (entry) => Object.assign(entry, { noMtime: false }),
   };
   create({ ...fixed, file, cwd: scratch, gzip: true, strict: true, sync: true }, paths);
@@ -129,4 +130,12 @@ function writeChecksums(folder, names) {
     return `${createHash('sha256').update(content).digest('hex')}  ${name}\n`;
   });
   fs.writeFileSync(join(folder, 'SHA256SUMS'), lines.join(''));
+}
+
+/**
+ * @param {unknown} failure
+ * @returns {string}
+ */
+function messageOf(failure) {
+  return failure instanceof Error ? failure.message : String(failure);
 }

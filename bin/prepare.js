@@ -20,10 +20,10 @@ if (existsSync('src')) {
   if (isGlobal && isPackingGitUrl()) removeLinkToClone();
 }
 
+/** @param {string} command */
 function npm(command) {
   const here = '--global=false --location=project --prefix=.';
-  const options = { stdio: 'inherit', shell: true };
-  const { status } = spawnSync(`npm ${command} ${here}`, options);
+  const { status } = spawnSync(`npm ${command} ${here}`, { stdio: 'inherit', shell: true });
   if (status !== 0) process.exit(status ?? 1);
 }
 
@@ -44,7 +44,9 @@ function isPackingGitUrl() {
  */
 function removeLinkToClone() {
   const modules = process.platform === 'win32' ? 'node_modules' : 'lib/node_modules';
-  const folder = join(env.npm_config_global_prefix, modules, env.npm_package_name);
+  const { npm_config_global_prefix: prefix, npm_package_name: name } = env;
+  if (prefix === undefined || name === undefined) return;
+  const folder = join(prefix, modules, name);
   if (!lstatSync(folder, { throwIfNoEntry: false })?.isSymbolicLink()) return;
   if (!existsSync(folder) || realpathSync(folder) !== realpathSync('.')) return;
   unlinkSync(folder);

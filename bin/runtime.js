@@ -86,10 +86,10 @@ function readElf(file) {
   /** @type {(tag: number) => number[]} */
   const valuesOf = (tag) => entries.filter((at) => word(at) === tag).map((at) => word(at + 8));
   const tags = { needed: 1, stringTable: 5 };
-  const [names] = valuesOf(tags.stringTable);
-  const { offset, address } = segments.findLast(
-    (each) => each.type === 'loaded' && each.address <= names,
-  );
+  const [names = -1] = valuesOf(tags.stringTable);
+  const withNames = segments.findLast((each) => each.type === 'loaded' && each.address <= names);
+  if (withNames === undefined) throw new Error("the program doesn't name its libraries");
+  const { offset, address } = withNames;
   const needed = valuesOf(tags.needed).map((at) => text(offset + names - address + at));
   return { architecture, libraries: [text(loader.offset).replace(/^\/lib(64)?\//, ''), ...needed] };
 }
