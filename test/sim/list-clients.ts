@@ -136,17 +136,31 @@ export class PlainDelClient {
     ]);
     askAll(this.#list, ['SET', name, owner, 'NX', 'PX', `${ttlMs}`], (grants) => {
       if (countOf(grants, 'simple') < 2) return this.#release(name, owner, false);
-      askAll(this.#list, weaken, (replies) => {
-        const isHeld = scheduler.nowMicros < untilMicros;
-        const hasRun = countOf(replies, 'integer') > 0;
-        check(!(isHeld && hasRun), "only its owner weakens a list's lease", () => weaken.join(' '));
-        this.#release(name, owner, countOf(grants, 'simple') === 3);
+      this.#overwriteSometimes(name, owner, (value, isStored) => {
+        askAll(this.#list, weaken, (replies) => {
+          const isHeld = scheduler.nowMicros < untilMicros;
+          const hasRun = countOf(replies, 'integer') > 0;
+          check(!(isHeld && hasRun), "only its owner weakens a list's lease", () => `${weaken}`);
+          this.#release(name, value, isStored && countOf(grants, 'simple') === 3);
+        });
       });
     });
   }
 
   nodeDied(nodeId: number): void {
     for (const address of this.#list) address.connection.nodeDied(nodeId);
+  }
+
+  #overwriteSometimes(
+    name: string,
+    owner: string,
+    then: (value: string, isStored: boolean) => void,
+  ): void {
+    if (this.#round % 2 === 1) return then(owner, true);
+    askAll(this.#list, ['SET', name, '-1', 'XX', 'KEEPTTL'], (replies) => {
+      check(!isRefused(replies), 'the port runs an overwrite that keeps the key taken', () => name);
+      then('-1', countOf(replies, 'simple') > 0);
+    });
   }
 
   #release(name: string, owner: string, isCertain: boolean): void {
@@ -156,10 +170,7 @@ export class PlainDelClient {
       ['EVAL', readingRelease, '1', name, `${Number(owner)}`],
     ]);
     askAll(this.#list, release, (replies) => {
-      const isRefused = replies.some(
-        (it) => it?.kind === 'error' && it.text === OWNER_NOT_NAMED.text,
-      );
-      check(!isRefused, 'the port runs a release that checks its owner', () => name);
+      check(!isRefused(replies), 'the port runs a release that checks its owner', () => name);
       prng.pick(this.#list).ask(['GET', name], (reply) => {
         const isReleased = isCertain && countOf(replies, 'integer') > 1;
         check(!isReleased || reply?.kind !== 'bulk', 'a released lock is free', () => name);
@@ -221,6 +232,10 @@ function askAll(
       if (outcomes.push(reply) === list.length) then(outcomes);
     });
   }
+}
+
+function isRefused(outcomes: Outcomes): boolean {
+  return outcomes.some((it) => it?.kind === 'error' && it.text === OWNER_NOT_NAMED.text);
 }
 
 function countOf(outcomes: Outcomes, kind: Reply['kind']): number {

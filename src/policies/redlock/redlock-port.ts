@@ -6,7 +6,13 @@ import type { Work } from '../../commands/connection/work.ts';
 import type { KeyContext } from '../../commands/context.ts';
 import { digestOf } from '../../commands/keys/set-options.ts';
 import { collectionOf } from '../../keyspace/collections/packed.ts';
-import { hasImpliedExpiry, isAcquired } from '../../keyspace/grant.ts';
+import {
+  hasImpliedExpiry,
+  isAcquired,
+  isCancellable,
+  markReplacesList,
+  replacesList,
+} from '../../keyspace/grant.ts';
 import { changesOf, isShortened, type KeyChange } from '../../keyspace/key-changes.ts';
 import { type Lease, NEVER, type Place } from '../../keyspace/lease.ts';
 import { type ErrorReply, ownError, type Reply } from '../../resp/reply.ts';
@@ -88,10 +94,22 @@ function runOnRedlockPort(
   const changes = changesOf(keyspace, effectCount);
   // A client that watches a key may have compared the owner itself.
   const compared = new Set(watched.map(idOf));
-  const isBlind = changes.some((it) => !compared.has(idOf(it)) && checks?.isBlind(context, it));
-  if (isBlind && command.group === 'scripting' && checks.isScriptOfHolder(context, args, changes))
+  const blind = changes.filter((it) => !compared.has(idOf(it)) && checks?.isBlind(context, it));
+  if (blind.length === 0) return reply;
+  if (command.group === 'scripting' && checks.isScriptOfHolder(context, args, changes))
     return reply;
-  return isBlind ? OWNER_NOT_NAMED : reply;
+  if (!blind.every(keepsKeyTaken)) return OWNER_NOT_NAMED;
+  // The new value has no votes, so only this mark protects it from a DEL.
+  for (const { after } of blind) keyspace.setGrant(after, markReplacesList(after));
+  return reply;
+}
+
+/** `SET job done XX` lets no rival in before the lease would have ended. */
+function keepsKeyTaken(change: KeyChange): change is KeyChange & { readonly after: Lease } {
+  const { before, after } = change;
+  if (before?.type !== 'string' || after?.type !== 'string') return false;
+  // A cancellation could release the new lease.
+  return !isCancellable(after) && !endsSooner(change);
 }
 
 /** Spares the usual request the search: it changes no string but those of its own owner. */
@@ -100,7 +118,8 @@ function changesOnlyNamed({ keyspace }: KeyContext, args: Args, firstEffect: num
   for (let at = firstEffect; at < keyspace.effectCount; at += 1) {
     const before = keyspace.leaseBefore(at);
     if (before === undefined || keyspace.committed.isHidden(before.db)) continue;
-    if (before.type !== 'string' || !args.includes(before.value)) return false;
+    const { type, value } = before;
+    if (type !== 'string' || !hasOwnerLength(value) || !args.includes(value)) return false;
   }
   return true;
 }
@@ -122,7 +141,8 @@ class OwnerChecks {
     args: Args,
     firstEffect: number,
   ): void {
-    for (const arg of args) if (hasOwnerLength(arg)) this.#named.add(arg);
+    const takesOwner = command.runs === 'keys' && command.namesOwner !== undefined;
+    for (const arg of args) if (takesOwner || hasOwnerLength(arg)) this.#named.add(arg);
     if (command.purpose === 'force' || prunes(command, args)) {
       const owners = changesOf(keyspace, firstEffect).flatMap(weakenedOwners);
       meter.step(owners.length);
@@ -142,6 +162,7 @@ class OwnerChecks {
     args: Args,
     changes: readonly KeyChange[],
   ): boolean {
+    if (changes.some((it) => this.#saw('read', it, weakenedOwners(it)[0]))) return true;
     const [, , , key = '', ...values] = args;
     const before = new Map(changes.map((change) => [idOf(change), change.before]));
     const owners = values.filter(hasOwnerLength);
@@ -162,16 +183,18 @@ class OwnerChecks {
     return owners.some((owner) => {
       if (before === undefined || !isHeldByList(keyspace, before, owner)) return false;
       if (this.#named.has(owner) || this.#named.has(digestOf(owner, meter))) return false;
-      // A look that follows the damage, as in DEL and then GET, has checked nothing.
-      const saw = (look: Look): boolean => {
-        const seen = this.#seen[look].get(idOf(change));
-        return isHeldBy(seen, owner) && !endsSooner({ ...change, after: seen });
-      };
+      const saw = (look: Look): boolean => this.#saw(look, change, owner);
       // A semaphore sets the expiry that all members share, and a new member may trim the set.
       const keepsSet =
         (saw('count') && isHeldBy(after, owner)) || (saw('join') && after?.type === 'zset');
       return !saw('read') && !keepsSet;
     });
+  }
+
+  /** A look that follows the damage, as in DEL and then GET, has checked nothing. */
+  #saw(look: Look, change: KeyChange, owner: ByteString | undefined): boolean {
+    const seen = this.#seen[look].get(idOf(change));
+    return owner !== undefined && isHeldBy(seen, owner) && !endsSooner({ ...change, after: seen });
   }
 }
 
@@ -194,12 +217,10 @@ function prunes({ name }: Command, [, , min = '', max = '']: Args): boolean {
 function weakenedOwners(change: KeyChange): Args {
   const { before, after, elements } = change;
   const isShorter = endsSooner(change);
-  // A value that was stored unconditionally is no lock. Any overwrite counts, because the new
-  // value has no votes, so nothing would protect it from a DEL.
-  if (before?.type === 'string')
-    return isAcquired(before) && (isShorter || !isHeldBy(after, before.value))
-      ? [before.value]
-      : [];
+  if (before?.type === 'string') {
+    const isLock = isAcquired(before) || replacesList(before);
+    return isLock && (isShorter || !isHeldBy(after, before.value)) ? [before.value] : [];
+  }
   if (before?.type !== 'zset') return [];
   const names =
     elements && !isShorter

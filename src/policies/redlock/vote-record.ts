@@ -2,7 +2,7 @@ import type { ByteString } from '../../base/byte-string.ts';
 import { limits } from '../../base/limits.ts';
 import type { Meter } from '../../base/meter.ts';
 import type { CommittedState } from '../../keyspace/committed-state.ts';
-import { grantedAtMs, nodeOfGrant } from '../../keyspace/grant.ts';
+import { grantedAtMs, nodeOfGrant, replacesList } from '../../keyspace/grant.ts';
 import type { Keyspace } from '../../keyspace/keyspace.ts';
 import type { Lease } from '../../keyspace/lease.ts';
 import { findAcquirer } from '../doctor/client.ts';
@@ -83,6 +83,7 @@ export function findTally(
  * have ended the lease, so a record that is due must not be renewed here.
  */
 export function isHeldByList(keyspace: Keyspace, lease: Lease, owner: ByteString): boolean {
+  if (replacesList(lease)) return true;
   const subject = { db: lease.db, key: lease.key, owner };
   const hidden = keyspace.committed.hiddenDatabaseOf(lease.db);
   const record = keyspace.findStored(hidden, recordNameOf(subject));

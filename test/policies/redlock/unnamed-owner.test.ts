@@ -67,14 +67,7 @@ const anyType = [
   script("redis.call('set', 'new', 1) redis.pcall('flushdb')"),
 ];
 const strings = [
-  'SET k free',
-  'SET k done XX KEEPTTL',
-  `SET k ${rival} XX PX 90000`,
-  'MSET k free',
-  'RENAME other k',
-  'GETSET k x',
-  'APPEND k x',
-  script("return redis.call('set', 'k', ARGV[1])", rival),
+  script("redis.call('del', 'k') redis.call('set', 'k', ARGV[1], 'nx', 'px', 9)", rival),
   'GETDEL k',
   script("redis.call('getdel', 'k')"),
   'GETEX k PX 5',
@@ -135,6 +128,40 @@ describe('the safe programs of 0.6.0 and 0.7.0 keep working', () => {
     const release = `${condition} redis.call('del', 'k') return 1 end return 0`;
     expect([send('R1', script(release, rival)), isHeld()]).toEqual([0, true]);
     expect([send('R1', script(release, owner)), isHeld()]).toEqual([1, false]);
+  });
+
+  test('a release of a JSON value also deletes a second claim', () => {
+    const { send, sendAll, state } = start();
+    sendAll(`SET k {"id":"${owner}"} NX PX 60000`, 'SET j started-by-the-nightly-report NX');
+    const check = "if cjson.decode(redis.call('get', 'k')).id ~= ARGV[1] then return 0 end";
+    expect(send('R1', script(`${check} return redis.call('del', 'k', 'j')`, owner))).toBe(2);
+    expect(state()).toEqual([null, 0]);
+  });
+
+  test.each<[Line, string]>([
+    ['SET k done XX', 'done'],
+    ['SET k 1 XX', '1'],
+    ['SET k done XX KEEPTTL', 'done'],
+    [`SET k ${rival} XX PX 90000`, rival],
+    ['SET k done XX EX 600', 'done'],
+    ['MSET k done', 'done'],
+    ['APPEND k x', `${owner}xxx`],
+    [script("return redis.call('set', 'k', ARGV[1], 'xx')", rival), rival],
+  ])('%s runs, and no leader permits a DEL afterwards', (line, value) => {
+    const { cluster, send, sendAll } = start();
+    sendAll(setNx);
+    for (const reply of sendAll(line)) expect(`${reply}`).toMatch(/^(OK|\d+)$/);
+    expect(sendAll('EXPIRE k 3600')).toEqual([1, 1, 1]);
+    expect(send('R1', 'PEXPIRE k 1')).toMatch(REFUSED);
+    cluster.kill(2);
+    cluster.run(4_000);
+    expect([send('R1', 'DEL k'), send('R3', 'GET k')]).toEqual([
+      expect.stringMatching(REFUSED),
+      value,
+    ]);
+    expect(send('R3', 'SET k archived', 'DEL k')).toMatch(REFUSED);
+    expect(send('R3', 'DELIFEQ k archived')).toBe(1);
+    expect(send('R3', 'SET k data', 'DEL k')).toBe(1);
   });
 
   test('a waiting writer replaces its mark with a shorter lease', () => {
