@@ -2,6 +2,7 @@ import { existsSync, readdirSync, readFileSync } from 'node:fs';
 import { posix } from 'node:path';
 import { fileURLToPath } from 'node:url';
 import { expect, test } from 'vitest';
+import { termsOf } from '../docs/.vitepress/search.ts';
 import { sidebarOf } from '../docs/.vitepress/sidebar.ts';
 import { layers } from './tidy/layer-rules.ts';
 
@@ -236,6 +237,17 @@ test('the sidebar starts with a path of at most ten pages and 12,000 words', () 
   expect(texts).toContain(pages.get('docs/operate/production.md'));
   expect(texts.length).toBeLessThanOrEqual(10);
   expect(texts.join(' ').split(/\s+/).length).toBeLessThanOrEqual(12_000);
+});
+
+test.each([
+  ['crashes', 'crashed'],
+  ['expiring', 'expire'],
+  ['retry', 'retries'],
+  ['addresses', 'address'],
+  ['leader', 'FencepostNoLeader'],
+  ['fencepostnoleader', 'FencepostNoLeader'],
+])('a search for %s finds %s', (query, word) => {
+  expect(termsOf(word, 'title')).toContain(termsOf(query)[0]);
 });
 
 test("the site's lock file names no registry", () => {

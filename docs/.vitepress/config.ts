@@ -3,6 +3,7 @@ import { join } from 'node:path';
 import { fileURLToPath } from 'node:url';
 import { defineConfig } from 'vitepress';
 import { adaptLinks, anchorOf, checkLinks, copyLinkedFiles } from './links.ts';
+import { termsOf } from './search.ts';
 import { sidebarOf } from './sidebar.ts';
 
 const root = fileURLToPath(new URL('../..', import.meta.url));
@@ -52,14 +53,10 @@ export default defineConfig({
         detailedView: true,
         // VitePress sends these functions to the browser as text, so they can't use outer names.
         miniSearch: {
-          options: {
-            // Otherwise, the small words of a question would decide the order of the results.
-            processTerm: (term) =>
-              /^(a|an|are|can|do|does|how|i|in|is|it|my|of|the|to|what)$/i.test(term)
-                ? null
-                : term.toLowerCase(),
-          },
+          options: { processTerm: termsOf },
           searchOptions: {
+            // With one letter changed, a short word is usually another word.
+            fuzzy: (term) => (term.length > 4 ? 0.2 : false),
             // Users' pages come before the history and the contributors' pages.
             boostDocument: (id) =>
               /\/(design\/|test\/|testing|old-upgrades|CHANGELOG|CONTRIBUTING|DESIGN)/.test(id)
