@@ -189,7 +189,6 @@ export function grantWithId(grant: PackedGrant, id: ByteString): PackedGrant {
 /** Returns the part of the request id that outlasts its request: how the key was written. */
 export function lastingIdOf(granted: Granted): ByteString {
   if (isAcquired(granted)) return acquiredId;
-  if (replacesList(granted)) return listMark;
   return [counterId, numberId].find((id) => isGrantOf(granted, id)) ?? '';
 }
 
@@ -205,17 +204,6 @@ export function idWithNode(id: ByteString, nodeId: number): ByteString {
 export function nodeOfGrant({ grant }: Granted): number {
   const at = grant.startsWith(acquiredId) ? acquiredId.length : 0;
   return grant[at] === nodeMark ? numberAt(grant, at + 1) : 0;
-}
-
-/** Ends the id of a value that has replaced a Redlock list's lease. `numberAt` stops at it. */
-const listMark = '+';
-
-export function markReplacesList(granted: Granted): PackedGrant {
-  return grantWithId(granted.grant, requestIdOf(granted) + listMark);
-}
-
-export function replacesList(granted: Granted): boolean {
-  return requestIdOf(granted).endsWith(listMark);
 }
 
 /** Returns whether the lease was acquired as a lock, and not stored as a value. */

@@ -136,12 +136,13 @@ export class PlainDelClient {
     ]);
     askAll(this.#list, ['SET', name, owner, 'NX', 'PX', `${ttlMs}`], (grants) => {
       if (countOf(grants, 'simple') < 2) return this.#release(name, owner, false);
-      this.#overwriteSometimes(name, owner, (value, isStored) => {
+      this.#overwriteSometimes(name, (isOverwritten) => {
         askAll(this.#list, weaken, (replies) => {
           const isHeld = scheduler.nowMicros < untilMicros;
           const hasRun = countOf(replies, 'integer') > 0;
           check(!(isHeld && hasRun), "only its owner weakens a list's lease", () => `${weaken}`);
-          this.#release(name, value, isStored && countOf(grants, 'simple') === 3);
+          if (isOverwritten) this.#awaitExpiry(name);
+          else this.#release(name, owner, countOf(grants, 'simple') === 3);
         });
       });
     });
@@ -151,15 +152,20 @@ export class PlainDelClient {
     for (const address of this.#list) address.connection.nodeDied(nodeId);
   }
 
-  #overwriteSometimes(
-    name: string,
-    owner: string,
-    then: (value: string, isStored: boolean) => void,
-  ): void {
-    if (this.#round % 2 === 1) return then(owner, true);
-    askAll(this.#list, ['SET', name, '-1', 'XX', 'KEEPTTL'], (replies) => {
+  #overwriteSometimes(name: string, then: (isOverwritten: boolean) => void): void {
+    if (this.#round % 2 === 1) return then(false);
+    askAll(this.#list, ['SET', name, 'done', 'XX', 'KEEPTTL'], (replies) => {
       check(!isRefused(replies), 'the port runs an overwrite that keeps the key taken', () => name);
-      then('-1', countOf(replies, 'simple') > 0);
+      then(true);
+    });
+  }
+
+  #awaitExpiry(name: string): void {
+    const { scheduler, prng } = this.#options;
+    prng.pick(this.#list).ask(['PTTL', name], (reply) => {
+      const isLeft = reply?.kind === 'integer' && reply.value === -1;
+      check(!isLeft, 'an overwritten lease still expires', () => name);
+      scheduler.after(prng.below(6_000_000), () => this.start());
     });
   }
 

@@ -41,6 +41,12 @@ export const OWNER_NOT_NAMED = ownError(
     `so the lock stays held; release with a script that compares the owner, or ${USE_DATABASES}`,
 );
 
+export const STAYS_TAKEN = ownError(
+  'unsupported',
+  "ERR on the Redlock port, a value that has replaced a list's lease stays until that lease would " +
+    `have ended; replace the lease in a script that compares its owner, or ${USE_DATABASES}`,
+);
+
 export const FLUSHES_LIST = ownError(
   'unsupported',
   `ERR the Redlock port doesn't flush the lease of a Redlock list; ${USE_DATABASES}`,
@@ -56,6 +62,7 @@ const refusals: ReadonlySet<Reply> = new Set([
   LONG_KEY,
   OTHER_PORT,
   OWNER_NOT_NAMED,
+  STAYS_TAKEN,
   FLUSHES_LIST,
   OUTDATED,
 ]);

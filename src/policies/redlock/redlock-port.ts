@@ -6,18 +6,13 @@ import type { Work } from '../../commands/connection/work.ts';
 import type { KeyContext } from '../../commands/context.ts';
 import { digestOf } from '../../commands/keys/set-options.ts';
 import { collectionOf } from '../../keyspace/collections/packed.ts';
-import {
-  hasImpliedExpiry,
-  isAcquired,
-  isCancellable,
-  markReplacesList,
-  replacesList,
-} from '../../keyspace/grant.ts';
+import { isAcquired } from '../../keyspace/grant.ts';
 import { changesOf, isShortened, type KeyChange } from '../../keyspace/key-changes.ts';
-import { type Lease, NEVER, type Place } from '../../keyspace/lease.ts';
+import type { Lease, Place } from '../../keyspace/lease.ts';
 import { type ErrorReply, ownError, type Reply } from '../../resp/reply.ts';
 import { hasOwnerLength, isHeldBy } from './levels.ts';
-import { FLUSHES_LIST, OWNER_NOT_NAMED } from './port-refusals.ts';
+import { findTakenUntilMs, hasOwnExpiry, keepTaken } from './overwritten-lease.ts';
+import { FLUSHES_LIST, OWNER_NOT_NAMED, STAYS_TAKEN } from './port-refusals.ts';
 import { idOf } from './vote-mask.ts';
 import { hasListLease, isHeldByList } from './vote-record.ts';
 
@@ -92,24 +87,15 @@ function runOnRedlockPort(
   // Only a script may prune, because a plain ZREMRANGEBYSCORE can serve as a release.
   if (!prunes(command, args)) checks.note(context, command, args, effectCount);
   const changes = changesOf(keyspace, effectCount);
+  const overwritten = changes.filter(({ before }) => findTakenUntilMs(keyspace, before));
+  if (!checks.hasForced && !overwritten.every((it) => keepTaken(keyspace, it))) return STAYS_TAKEN;
   // A client that watches a key may have compared the owner itself.
   const compared = new Set(watched.map(idOf));
   const blind = changes.filter((it) => !compared.has(idOf(it)) && checks?.isBlind(context, it));
   if (blind.length === 0) return reply;
   if (command.group === 'scripting' && checks.isScriptOfHolder(context, args, changes))
     return reply;
-  if (!blind.every(keepsKeyTaken)) return OWNER_NOT_NAMED;
-  // The new value has no votes, so only this mark protects it from a DEL.
-  for (const { after } of blind) keyspace.setGrant(after, markReplacesList(after));
-  return reply;
-}
-
-/** `SET job done XX` lets no rival in before the lease would have ended. */
-function keepsKeyTaken(change: KeyChange): change is KeyChange & { readonly after: Lease } {
-  const { before, after } = change;
-  if (before?.type !== 'string' || after?.type !== 'string') return false;
-  // A cancellation could release the new lease.
-  return !isCancellable(after) && !endsSooner(change);
+  return blind.every((it) => keepTaken(keyspace, it)) ? reply : OWNER_NOT_NAMED;
 }
 
 /** Spares the usual request the search: it changes no string but those of its own owner. */
@@ -118,14 +104,15 @@ function changesOnlyNamed({ keyspace }: KeyContext, args: Args, firstEffect: num
   for (let at = firstEffect; at < keyspace.effectCount; at += 1) {
     const before = keyspace.leaseBefore(at);
     if (before === undefined || keyspace.committed.isHidden(before.db)) continue;
-    const { type, value } = before;
-    if (type !== 'string' || !hasOwnerLength(value) || !args.includes(value)) return false;
+    if (before.type !== 'string' || !args.includes(before.value)) return false;
+    if (findTakenUntilMs(keyspace, before) !== undefined) return false;
   }
   return true;
 }
 
 /** The checks that the commands of one request have made. A script's time limit bounds them. */
 class OwnerChecks {
+  hasForced = false;
   /** The commands' arguments, and the owners that they have forced or pruned. */
   readonly #named = new Set<ByteString>();
   /** Each key as it was when the script first read, joined or counted it. */
@@ -141,8 +128,8 @@ class OwnerChecks {
     args: Args,
     firstEffect: number,
   ): void {
-    const takesOwner = command.runs === 'keys' && command.namesOwner !== undefined;
-    for (const arg of args) if (takesOwner || hasOwnerLength(arg)) this.#named.add(arg);
+    for (const arg of args) if (hasOwnerLength(arg)) this.#named.add(arg);
+    this.hasForced ||= command.purpose === 'force';
     if (command.purpose === 'force' || prunes(command, args)) {
       const owners = changesOf(keyspace, firstEffect).flatMap(weakenedOwners);
       meter.step(owners.length);
@@ -162,7 +149,7 @@ class OwnerChecks {
     args: Args,
     changes: readonly KeyChange[],
   ): boolean {
-    if (changes.some((it) => this.#saw('read', it, weakenedOwners(it)[0]))) return true;
+    if (changes.some((it) => this.#hasRead(it, weakenedOwners(it)[0]))) return true;
     const [, , , key = '', ...values] = args;
     const before = new Map(changes.map((change) => [idOf(change), change.before]));
     const owners = values.filter(hasOwnerLength);
@@ -183,17 +170,17 @@ class OwnerChecks {
     return owners.some((owner) => {
       if (before === undefined || !isHeldByList(keyspace, before, owner)) return false;
       if (this.#named.has(owner) || this.#named.has(digestOf(owner, meter))) return false;
-      const saw = (look: Look): boolean => this.#saw(look, change, owner);
+      const saw = (look: Look): boolean => isHeldBy(this.#seen[look].get(idOf(change)), owner);
       // A semaphore sets the expiry that all members share, and a new member may trim the set.
       const keepsSet =
         (saw('count') && isHeldBy(after, owner)) || (saw('join') && after?.type === 'zset');
-      return !saw('read') && !keepsSet;
+      return !this.#hasRead(change, owner) && !keepsSet;
     });
   }
 
-  /** A look that follows the damage, as in DEL and then GET, has checked nothing. */
-  #saw(look: Look, change: KeyChange, owner: ByteString | undefined): boolean {
-    const seen = this.#seen[look].get(idOf(change));
+  /** A read that follows the damage, as in DEL and then GET, has checked nothing. */
+  #hasRead(change: KeyChange, owner: ByteString | undefined): boolean {
+    const seen = this.#seen.read.get(idOf(change));
     return owner !== undefined && isHeldBy(seen, owner) && !endsSooner({ ...change, after: seen });
   }
 }
@@ -218,8 +205,9 @@ function weakenedOwners(change: KeyChange): Args {
   const { before, after, elements } = change;
   const isShorter = endsSooner(change);
   if (before?.type === 'string') {
-    const isLock = isAcquired(before) || replacesList(before);
-    return isLock && (isShorter || !isHeldBy(after, before.value)) ? [before.value] : [];
+    // A value that was stored unconditionally is no lock.
+    const isWeakened = isShorter || !isHeldBy(after, before.value);
+    return isAcquired(before) && isWeakened ? [before.value] : [];
   }
   if (before?.type !== 'zset') return [];
   const names =
@@ -233,11 +221,5 @@ function weakenedOwners(change: KeyChange): Args {
 
 /** SETNX leaves the first expiry to a later PEXPIRE. Refusing that would leave the lock forever. */
 function endsSooner(change: KeyChange): boolean {
-  const { before } = change;
-  return (
-    before !== undefined &&
-    before.expiresAtMs !== NEVER &&
-    !hasImpliedExpiry(before) &&
-    isShortened(change)
-  );
+  return change.before !== undefined && hasOwnExpiry(change.before) && isShortened(change);
 }

@@ -2,13 +2,14 @@ import type { ByteString } from '../../base/byte-string.ts';
 import { limits } from '../../base/limits.ts';
 import type { Meter } from '../../base/meter.ts';
 import type { CommittedState } from '../../keyspace/committed-state.ts';
-import { grantedAtMs, nodeOfGrant, replacesList } from '../../keyspace/grant.ts';
+import { grantedAtMs, nodeOfGrant } from '../../keyspace/grant.ts';
 import type { Keyspace } from '../../keyspace/keyspace.ts';
 import type { Lease } from '../../keyspace/lease.ts';
 import { findAcquirer } from '../doctor/client.ts';
 import type { Doctor } from '../doctor/doctor.ts';
 import { outvotedSentence } from '../doctor/wording.ts';
 import { isHeldBy, levelOf, type Stake } from './levels.ts';
+import { findTakenUntilMs, takenPrefix } from './overwritten-lease.ts';
 import {
   exceeds,
   firstVote,
@@ -83,7 +84,6 @@ export function findTally(
  * have ended the lease, so a record that is due must not be renewed here.
  */
 export function isHeldByList(keyspace: Keyspace, lease: Lease, owner: ByteString): boolean {
-  if (replacesList(lease)) return true;
   const subject = { db: lease.db, key: lease.key, owner };
   const hidden = keyspace.committed.hiddenDatabaseOf(lease.db);
   const record = keyspace.findStored(hidden, recordNameOf(subject));
@@ -96,6 +96,8 @@ export function hasListLease(keyspace: Keyspace, db: number, meter: Meter): bool
   const { committed } = keyspace;
   if (committed.isHidden(db)) return false;
   for (const record of keyspace.storedLeases(committed.hiddenDatabaseOf(db), meter)) {
+    const taken = record.key.startsWith(takenPrefix) && record.key.slice(takenPrefix.length);
+    if (taken !== false && findTakenUntilMs(keyspace, keyspace.findStored(db, taken))) return true;
     if (!isVoteRecord(committed, record)) continue;
     const { key, owner } = subjectOf(committed, record);
     const lease = keyspace.findStored(db, key);

@@ -11,6 +11,7 @@ const setNx = `SET k ${owner} NX PX 60000`;
 const join = (member: string) =>
   script("redis.call('zadd', 'k', 5, ARGV[1]) return redis.call('pexpire', 'k', 60000)", member);
 const REFUSED = /^ERR .*Redlock port.* a database for each address/;
+const isRefusal = expect.stringMatching(REFUSED);
 const ABORTED = /^EXECABORT .*Redlock port.* a database for each address/;
 
 /** Node 2 leads. `R1` is the Redlock port of node 1, and `C1` its client port. */
@@ -147,12 +148,14 @@ describe('the safe programs of 0.6.0 and 0.7.0 keep working', () => {
     ['MSET k done', 'done'],
     ['APPEND k x', `${owner}xxx`],
     [script("return redis.call('set', 'k', ARGV[1], 'xx')", rival), rival],
-  ])('%s runs, and no leader permits a DEL afterwards', (line, value) => {
+  ])('%s runs, and the key stays taken for the time of the lease', (line, value) => {
     const { cluster, send, sendAll } = start();
     sendAll(setNx);
     for (const reply of sendAll(line)) expect(`${reply}`).toMatch(/^(OK|\d+)$/);
-    expect(sendAll('EXPIRE k 3600')).toEqual([1, 1, 1]);
-    expect(send('R1', 'PEXPIRE k 1')).toMatch(REFUSED);
+    const checked = script("if redis.call('get', 'k') then return redis.call('del', 'k') end");
+    for (const end of ['PEXPIRE k 1', `DELIFEQ k ${value}`, checked, 'FLUSHDB'])
+      for (const reply of sendAll(end)) expect([`${end}`, reply]).toEqual([`${end}`, isRefusal]);
+    expect(sendAll('EXPIRE k 3600', 'EXPIRE k 300')).toEqual([1, 1, 1]);
     cluster.kill(2);
     cluster.run(4_000);
     expect([send('R1', 'DEL k'), send('R3', 'GET k')]).toEqual([
@@ -160,8 +163,16 @@ describe('the safe programs of 0.6.0 and 0.7.0 keep working', () => {
       value,
     ]);
     expect(send('R3', 'SET k archived', 'DEL k')).toMatch(REFUSED);
-    expect(send('R3', 'DELIFEQ k archived')).toBe(1);
+    expect(send('R3', 'KFORCE k')).toBe(1);
     expect(send('R3', 'SET k data', 'DEL k')).toBe(1);
+  });
+
+  test('an overwritten key is ordinary data once its lease would have ended', () => {
+    const { cluster, send, sendAll } = start();
+    sendAll(`SET k ${owner} NX PX 500`);
+    sendAll('SET k done XX');
+    cluster.run(1_000);
+    expect(send('R1', 'DEL k')).toBe(1);
   });
 
   test('a waiting writer replaces its mark with a shorter lease', () => {
@@ -187,6 +198,7 @@ describe('the safe programs of 0.6.0 and 0.7.0 keep working', () => {
       ),
       [],
     ],
+    [script("redis.call('pexpire', 'k', 50000) return redis.call('zcard', 'k')", rival), [owner]],
     [script("redis.call('zcard', 'k') return redis.call('pexpire', 'k', 50000)", rival), [owner]],
     [
       script(
