@@ -496,26 +496,19 @@ function storeUsers(context: KeyContext, users: UserMap, known: UserMap): ErrorR
   for (const [name, user] of users) {
     const before = known.get(name);
     // The first ACL file may have larger users, which must not prevent a revocation.
-    const wasLarge = before !== undefined && refuseSize(name, before, usualBytesMax) !== undefined;
-    const refusal = refuseSize(name, user, wasLarge ? storableBytesMax : usualBytesMax);
+    if (before !== undefined && refuseSize(name, before) !== undefined) continue;
+    const refusal = refuseSize(name, user);
     if (refusal !== undefined) return refusal;
   }
   context.server.users.store(context.keyspace, users);
   return undefined;
 }
 
-const usualBytesMax = { name: limits.clientNameBytesMax, rules: limits.userBytesMax };
-const storableBytesMax = { name: limits.keyBytesMax, rules: limits.valueBytesMax };
-
-function refuseSize(
-  name: ByteString,
-  user: User,
-  bytesMax: { readonly name: number; readonly rules: number },
-): ErrorReply | undefined {
-  if (name.length > bytesMax.name) {
-    return ownError('size', `ERR a user name is longer than ${bytesMax.name} bytes`);
+function refuseSize(name: ByteString, user: User): ErrorReply | undefined {
+  if (name.length > limits.clientNameBytesMax) {
+    return ownError('size', `ERR a user name is longer than ${limits.clientNameBytesMax} bytes`);
   }
   // Disabling a user must not make it larger.
-  if (JSON.stringify({ ...user, isOn: true }).length <= bytesMax.rules) return undefined;
-  return ownError('size', `ERR the rules of a user are longer than ${bytesMax.rules} bytes`);
+  if (JSON.stringify({ ...user, isOn: true }).length <= limits.userBytesMax) return undefined;
+  return ownError('size', `ERR the rules of a user are longer than ${limits.userBytesMax} bytes`);
 }

@@ -8,19 +8,21 @@ import { timeLimitOf } from '../../time-limit.ts';
 
 test('users can be revoked although their file exceeds the limits', () => {
   const names = Array.from({ length: 2 * limits.userCountMax }, (_, at) => `t${at}`);
-  names.push('n'.repeat(limits.clientNameBytesMax + 1));
+  names.push('n'.repeat(limits.storedKeyBytesMax + 1));
   const read = () => names.map((name) => `user ${name} off ~a:* +get\n`).join('');
   const users = new Users({
     sha256Hex: String,
     file: { path: 'users.acl', read, write: () => {} },
   });
-  const large = { ...FIRST_USER, channels: ['c'.repeat(limits.userBytesMax)] };
+  const large = { ...FIRST_USER, channels: ['c'.repeat(2 * limits.valueBytesMax)] };
   users.setFirst(new Map(names.map((name) => [name, name === 't1' ? large : FIRST_USER])));
   const client = openSingle({ server: { users, timeLimit: timeLimitOf(1) } });
   const acl = (...args: string[]) => shownReply(client.ask('ACL', ...args));
   const enabled = () => ['t1', 't2', 't3'].filter((name) => users.findEnabled(name));
   expect([acl('SETUSER', 't1', 'off'), acl('DELUSER', 't2'), enabled()]).toEqual(['OK', 1, ['t3']]);
   expect(acl('SETUSER', 'new')).toMatch(/at most 1024 users/);
-  expect(acl('SETUSER', 't3', 'resetchannels', `&${large.channels[0]}`)).toMatch(/are longer than/);
+  expect(acl('SETUSER', 't3', 'resetchannels', `&${'c'.repeat(limits.userBytesMax)}`)).toMatch(
+    /are longer than/,
+  );
   expect([acl('LOAD'), enabled()]).toEqual(['OK', []]);
 });
