@@ -3,7 +3,6 @@ import { LineLimiter } from '../base/line-limiter.ts';
 import type { Log } from '../base/log.ts';
 import { timing } from '../base/timing.ts';
 import { overloadAdvice } from '../commands/server/cluster-view.ts';
-import { NO_REPLICA } from '../raft/types.ts';
 import type { Router } from '../routing/router.ts';
 import type { Turn } from '../scheduler/turn.ts';
 
@@ -46,11 +45,8 @@ export class OverloadWatch {
     const passedMs = Math.min(nowMs - this.#checkedMs, timing.silentMs);
     this.#checkedMs = nowMs;
     const backlogMs = nowMs - horizon.oldestBacklogMs;
-    const routerMs = Math.floor((nowMicros - (router.oldestQueuedMicros ?? nowMicros)) / 1_000);
-    const isOutage = router.partitions.all.some(
-      ({ partition }) => partition.raft.leader === NO_REPLICA,
-    );
-    const ageMs = isOutage ? 0 : Math.max(backlogMs, routerMs);
+    const routerMs = Math.floor((nowMicros - router.oldestRunnableMicros) / 1_000);
+    const ageMs = Math.max(0, backlogMs, routerMs);
     // Suppose that a client has waited a minute for a lock. Its next request is then a minute old,
     // but has only begun to wait for this node. So the delay grows no faster than time passes.
     this.#delayMs = Math.min(ageMs, this.#delayMs + passedMs);

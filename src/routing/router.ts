@@ -362,9 +362,15 @@ export class Router {
     return Number.isFinite(micros) ? micros : undefined;
   }
 
-  /** Returns the client whose request has been queued since `oldestQueuedMicros`. */
+  /** Like `oldestQueuedMicros`, but only for partitions that have a leader. Infinity for none. */
+  get oldestRunnableMicros(): number {
+    const queues = [this.#receiver, ...this.#queues.filter(({ hasLeader }) => hasLeader)];
+    return Math.min(...queues.map(({ oldestQueuedMicros }) => oldestQueuedMicros));
+  }
+
+  /** Returns the client whose request has been queued since `oldestRunnableMicros`. */
   findOldestCaller(): Caller | undefined {
-    const micros = this.oldestQueuedMicros;
+    const micros = this.oldestRunnableMicros;
     const work = [...this.#queues, ...this.#receiver.streams]
       .flatMap(({ chainSet }) => [...chainSet.backlog])
       .find(({ next }) => next?.arrivalMicros === micros)?.next?.work;

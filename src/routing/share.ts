@@ -67,6 +67,11 @@ export class Share {
     return this.hasInputEnded || this.isClosed || this.isRemoteClosed;
   }
 
+  /** Whether a request waits for an election, so that later ones may have to wait too. */
+  get lacksLeader(): boolean {
+    return this.chains.some((chain) => chain?.first !== undefined && !chain.queue.hasLeader);
+  }
+
   /** The number of requests that aren't done. */
   get count(): number {
     return this.#count;

@@ -5,6 +5,7 @@ import type { Worker, WorkQueue } from './work-queue.ts';
 export interface Backlog {
   /** The client, if all requests come from one connection. */
   readonly session?: { readonly peerAddress: string; readonly name: string };
+  readonly share?: { readonly lacksLeader: boolean };
   /**
    * Returns when the oldest request arrived that isn't delayed by its own client, or Infinity.
    * Returns undefined once the backlog is gone. Called once per turn.
@@ -54,7 +55,7 @@ export class Horizon {
   /** Like the monotonic clock, but without pauses, in which no backlog could shrink. */
   #runningMs = 0;
   readonly sockets: Sockets;
-  /** The backlog with the oldest request as of the last turn, and when that request arrived. */
+  /** The last turn's oldest backlog that waits for no election, and when its request arrived. */
   oldestBacklog: Backlog | undefined;
   oldestBacklogMs = Number.POSITIVE_INFINITY;
   /** When the last turn ended. */
@@ -134,15 +135,16 @@ export class Horizon {
   #measureBacklogs(times: PollTimes): number {
     let oldestMs = Number.POSITIVE_INFINITY;
     this.oldestBacklog = undefined;
+    this.oldestBacklogMs = oldestMs;
     for (const backlog of this.#backlogs) {
       const ms = backlog.measureOldestMs(times);
+      oldestMs = Math.min(oldestMs, ms ?? oldestMs);
       if (ms === undefined) this.#backlogs.delete(backlog);
-      else if (ms < oldestMs) {
-        oldestMs = ms;
+      else if (ms < this.oldestBacklogMs && backlog.share?.lacksLeader !== true) {
+        this.oldestBacklogMs = ms;
         this.oldestBacklog = backlog;
       }
     }
-    this.oldestBacklogMs = oldestMs;
     return oldestMs;
   }
 

@@ -1,5 +1,6 @@
 import { describe, expect, test, vi } from 'vitest';
 import { OverloadWatch } from '../../src/node/overload.ts';
+import { NO_REPLICA } from '../../src/raft/types.ts';
 import { SmallCluster, tickMs } from '../harness/small-cluster.ts';
 
 describe.each([
@@ -42,6 +43,16 @@ describe.each([
     expect(seconds()).toEqual([0, 6]);
   });
 
+  test('is named although another partition has no leader', () => {
+    const { cluster, client, log, fillTurns, seconds } = start();
+    vi.spyOn(cluster.node(1).raft(0), 'leader', 'get').mockReturnValue(NO_REPLICA);
+    fillTurns();
+    client.say('SET k v');
+    cluster.run(9_000);
+    expect(seconds()).toEqual([9, 6]);
+    expect(log.mock.calls[0]?.[1]).toMatchObject({ clientName: 'billing' });
+  });
+
   test('causes no overload by waiting for a lock', () => {
     const { cluster, client, log } = start();
     client.ask('KLOCK', 'k', 'ann', '60000');
@@ -70,6 +81,8 @@ describe.each([
     const { cluster, client, log } = start();
     cluster.isolate(nodeId);
     cluster.run(2_000);
+    // The last requests exceed the connection's share, and stay in its backlog.
+    while (!client.connection.share.pauses()) client.say(`SET k ${'v'.repeat(100_000)}`);
     const last = client.say('GET k');
     cluster.run(3_800);
     expect([last.isDone, log.mock.calls]).toEqual([false, []]);
