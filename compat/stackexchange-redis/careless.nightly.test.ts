@@ -45,7 +45,7 @@ const defaultName = `host(SE.Redis-v${version})`;
 describeCarelessClient(carelessClient('with random values', randomUUID), { defaultName });
 describeCarelessClient(
   carelessClient('with a constant value', () => 'locked'),
-  { defaultName },
+  { defaultName, hasConstantValue: true },
 );
 describeCarelessClient(carelessClient('through a pool', randomUUID, 2), {
   defaultName,

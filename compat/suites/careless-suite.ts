@@ -48,6 +48,8 @@ export interface CarelessOptions {
   readonly defaultName?: string;
   /** Set if a session uses several connections. */
   readonly isPooled?: boolean;
+  /** Set if all holders store the same value, as the clients of a throttle do. */
+  readonly hasConstantValue?: boolean;
   /** Set if an extension is a `SET XX` with a new value, which replaces the owner. */
   readonly extendsWithSet?: boolean;
 }
@@ -60,7 +62,7 @@ interface Setup {
   readonly victimName: string;
   /** Whether the server can tell the workers apart, by their names or their connections. */
   readonly areDistinct: boolean;
-  /** Whether the workers are certainly different clients. A connection is no proof. */
+  /** Whether the workers differ in their clients and their values. A connection is no proof. */
   readonly isProvable: boolean;
 }
 
@@ -73,7 +75,7 @@ export function describeCarelessClient(client: LockClient, options: CarelessOpti
       const hasDifferentNames = lateName !== victimName;
       const areDistinct =
         hasDifferentNames || (clientNames.length > 1 && options.isPooled !== true);
-      const isProvable = hasDifferentNames;
+      const isProvable = hasDifferentNames && options.hasConstantValue !== true;
 
       function check(name: string, guarding: Guarding, run: (setup: Setup) => Promise<void>): void {
         test(name, async () => {

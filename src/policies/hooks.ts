@@ -172,7 +172,9 @@ export class Policies implements CommandHooks {
     const { nextExpiryMs, lastToken } = this.#keyspace.committed;
     // A lease that is overdue has been waiting for requests, which the failover delays further.
     const dueMs = nextExpiryMs || Number.POSITIVE_INFINITY;
-    this.doctor.recent.noteNewTerm({ fromMs: Math.min(fromMs, dueMs - 1), untilMs });
+    const failover = { fromMs: Math.min(fromMs, dueMs - 1), untilMs };
+    // The first term of a partition follows no other.
+    if (failover.fromMs > 0) this.doctor.recent.noteFailover(failover);
     // Log time stands still during a failover, so an older lease may have this entry's time.
     this.doctor.refusals.restart(untilMs + Number(lastToken > 0));
   }

@@ -105,7 +105,7 @@ export const doctorMutants: readonly Mutant[] = [
   {
     ...mutant('late-script-unreported', 'a late release that compares the owner is not reported', {
       file: examination,
-      from: 'this.#report.lapsed({ lapse, isProven: true }, intent);',
+      from: 'this.#report.lapsed({ lapse, isProven: !lapse.hasCommonOwner }, intent);',
       to: 'this.#report.settled(lapse);',
     }),
     seed: 6,

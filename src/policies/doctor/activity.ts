@@ -63,7 +63,7 @@ export class RefusalTable {
     const { db, key } = lease;
     const { nowMs } = keyspace;
     if (key.length > limits.lockBytesMax) return;
-    let entry = this.#find(lease);
+    let entry = this.find(lease);
     if (entry === undefined) {
       if (this.#entries.size >= this.#countMax) this.#makeRoom(keyspace);
       const { knownSinceMs } = this;
@@ -83,16 +83,12 @@ export class RefusalTable {
     refused.lastMs = nowMs;
   }
 
-  find(lease: Lease): Readonly<Refusals> | undefined {
-    return this.#find(lease);
-  }
-
   /** Returns the keys of a database that have been refused. Their leases may have ended. */
   keysOf(db: number): readonly Pick<RefusedLease, 'key' | 'position'>[] {
     return [...this.#entries.values()].filter((entry) => entry.db === db);
   }
 
-  #find(lease: Lease): RefusedLease | undefined {
+  find(lease: Lease): RefusedLease | undefined {
     const entry = this.#entries.get(idOf(lease));
     return entry !== undefined && isAbout(entry, lease) ? entry : undefined;
   }
@@ -194,7 +190,7 @@ function leaseIdOf(lease: Lease): ByteString {
   return `${lease.type} ${lease.type === 'string' ? lease.token : grantedAtMs(lease)}`;
 }
 
-function idOf({ db, key }: Pick<Lease, 'db' | 'key'>): ByteString {
+export function idOf({ db, key }: Pick<Lease, 'db' | 'key'>): ByteString {
   return `${db} ${key}`;
 }
 

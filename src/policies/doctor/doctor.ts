@@ -4,6 +4,7 @@ import { limits } from '../../base/limits.ts';
 import type { CommittedState } from '../../keyspace/committed-state.ts';
 import { noteChannel } from '../../keyspace/effect.ts';
 import { grantedAtMs, isAcquired, packedGrantOf } from '../../keyspace/grant.ts';
+import { findHold } from '../../keyspace/holders.ts';
 import type { Keyspace } from '../../keyspace/keyspace.ts';
 import {
   type Lease,
@@ -126,6 +127,18 @@ export class Doctor implements LockWatcher, DoctorState {
 
   habitsOf(key: ByteString): Habits {
     return this.#habits.size === 0 ? NO_HABITS : (this.#habits.get(patternIdOf(key)) ?? NO_HABITS);
+  }
+
+  /** Returns the time to live that the lease got last; undefined if that is unknown. */
+  findTtlMs(lease: Lease, nowMs: number): number | undefined {
+    const { db, key, value, expiresAtMs } = lease;
+    const stored = this.#findCommitted(db, key);
+    const committed = stored?.type === 'holders' ? findHold(stored, value) : stored;
+    // An expiry that isn't committed yet has just been set.
+    if (committed?.expiresAtMs !== expiresAtMs) return expiresAtMs - nowMs;
+    const sinceMs = this.extensions.findLast(lease, lease)?.atMs ?? grantedAtMs(lease);
+    const isKnown = sinceMs >= this.extensions.knownSinceMs && key.length <= limits.lockBytesMax;
+    return isKnown ? expiresAtMs - sinceMs : undefined;
   }
 
   isGuarded(key: ByteString): boolean {

@@ -12,7 +12,7 @@ import type { Call, ClientWork, CommandRunner, Intent } from './call.ts';
 import { findAcquirer, isSameClient, isSameProcess, type Sender, senderOf } from './client.ts';
 import type { Copies } from './copies.ts';
 import { type Habits, isRegular } from './habits.ts';
-import type { KeyLapses, Lapse, Lapses } from './lapses.ts';
+import type { Lapse, Lapses } from './lapses.ts';
 import type { Note } from './note.ts';
 import {
   hasOwner,
@@ -44,7 +44,7 @@ import type { RedlockReport } from './wording.ts';
  * correct program, and end the examination without a finding.
  */
 
-type Subject = Pick<Lease, 'db' | 'key'>;
+export type Subject = Pick<Lease, 'db' | 'key'>;
 
 /** What a doctor knows before a request. */
 export interface DoctorState {
@@ -55,6 +55,7 @@ export interface DoctorState {
   readonly refusals: RefusalTable;
   readonly wallMs: number;
   habitsOf(key: ByteString): Habits;
+  findTtlMs(lease: Lease, nowMs: number): number | undefined;
   isGuarded(key: ByteString): boolean;
   publish(keyspace: Keyspace, note: Note): void;
 }
@@ -196,8 +197,6 @@ export class Examination {
     ) {
       this.#examineOwnChange(lease, change);
     }
-    // The overwrites of a busy cache would displace the extensions of locks.
-    if (after !== undefined && change !== 'replace') this.#noteNewExpiry(lease, after);
   }
 
   /** Examines a change through another connection. Returns false if it may be the holder's own. */
@@ -321,12 +320,12 @@ export class Examination {
     // Most releases end here, without a lookup: no time to live is longer than the whole lease.
     if (10 * (lease.expiresAtMs - nowMs) >= lease.expiresAtMs - grantedAtMs(lease)) return;
     const leftMs = lease.expiresAtMs - this.arrivalMs;
-    // A node renews the locks of KLOCK SESSION, and the doctor doesn't see those extensions.
+    // A node renews the locks of KLOCK SESSION, so their timing isn't the client's.
     if (isForSession(lease)) return;
-    // During a minimum hold, extensions leave the expiry as it is, so the doctor misses them too.
+    // During a minimum hold, extensions leave the expiry as it is, so the doctor misses them.
     if (isKept(lease)) return;
     // Redisson's watchdog renews a lease for hours, so only the last time to live counts.
-    const lengthMs = recent.findTtlMs(lease);
+    const lengthMs = this.state.findTtlMs(lease, nowMs);
     if (lengthMs === undefined || 10 * leftMs >= lengthMs) return;
     // A health check writes a key that expires at once.
     if (lengthMs < limits.lockMsMin) return;
@@ -361,14 +360,6 @@ export class Examination {
     if (lease.type !== 'string' && this.#has('script')) return false;
     // The request names no owner, as ShedLock's DEL.
     return isSameClient(this.sender, findAcquirer(lease));
-  }
-
-  /** Records the new time to live, against which close calls and stuck locks are measured. */
-  #noteNewExpiry(lease: Lease, { expiresAtMs }: Lease): void {
-    const { nowMs } = this.keyspace;
-    // Redisson's script creates its hash and then sets the first expiry. That is no extension.
-    if (grantedAtMs(lease) === nowMs) return;
-    this.state.recent.noteExtension(lease, { atMs: nowMs, expiresAtMs });
   }
 
   /* Leases that the request has found in its way. */
@@ -557,8 +548,8 @@ export class Examination {
     const { db, args } = call;
     const named: Lapse[] = [];
     for (const key of this.#runner.keysOf(call)) {
-      const known = this.#findUnjudgedLapses(key);
-      if (known === undefined) continue;
+      const known = this.state.lapses.find(key);
+      if (known === undefined || this.#reporter?.hasJudged(key) === true) continue;
       // Most calls name none of the owners, and need no look at each lapse.
       if (!args.some((arg) => known.owners.includes(arg))) continue;
       const lapses = this.state.lapses.of({ db, key }, this.keyspace.nowMs);
@@ -585,25 +576,20 @@ export class Examination {
     // A thread of Redisson always has the same owner, and acquires the lock again with it.
     const later = this.#findMetLease(lapse.lease);
     const hasLaterLease = lapse.owners.some((owner) => hasOwner(later, owner));
-    if (intent === 'acquire' || hasLaterLease) {
+    if (hasLaterLease) {
       lapse.isRetried = true;
       return;
     }
+    if (intent === 'acquire') return this.#report.retried(lapse);
     // Several lapses of a key can have the same owner, but the request is lapsed only once.
     if (this.#report.hasJudged(lapse.lease.key)) return;
-    this.#report.lapsed({ lapse, isProven: true }, intent);
+    this.#report.lapsed({ lapse, isProven: !lapse.hasCommonOwner }, intent);
   }
 
   /** False also if encounters were dropped: a key that the request has freed would seem missed. */
   get #mayMeetLapses(): boolean {
     if (this.state.lapses.isEmpty) return false;
     return this.keyspace.encounters.length < limits.observationCountMax;
-  }
-
-  /** Returns the lapses of a key, unless the request has been attributed to one of them. */
-  #findUnjudgedLapses(key: ByteString): KeyLapses | undefined {
-    if (this.#reporter?.hasJudged(key) === true) return undefined;
-    return this.state.lapses.find(key);
   }
 
   /** Returns the lease that the request has changed, or else the current one. */

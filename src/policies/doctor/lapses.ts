@@ -30,11 +30,14 @@ export interface Lapse {
   isReleased: boolean;
   /** Whether its owner has tried to acquire the lock again, or never knew that it had it. */
   isRetried: boolean;
+  /** Whether a later lease has had the same owner, so that naming it proves nothing. */
+  hasCommonOwner: boolean;
   /** The token of the last later lease that its holder has changed, or tried to. */
   metToken: number;
 }
 
-export type NewLapse = Omit<Lapse, 'holder' | 'untilMs' | 'isReleased' | 'metToken'>;
+export type NewLapse = Omit<Lapse, 'holder' | 'untilMs' | Learned>;
+type Learned = 'isReleased' | 'hasCommonOwner' | 'metToken';
 
 /** A lease that has begun and ended since a lapse. */
 export type Successor = Pick<Lease, 'db' | 'token' | 'grant'>;
@@ -129,6 +132,7 @@ export class Lapses {
       holder,
       untilMs: rememberedUntilMs(lease),
       isReleased: false,
+      hasCommonOwner: false,
       metToken: 0,
     };
     const kept = earlier.filter(
@@ -152,6 +156,7 @@ export class Lapses {
       for (const lapse of known.all) {
         if (lapse.isRetried || lapse.lease.db !== db || lapse.lease.token >= token) continue;
         if (!lapse.owners.includes(owner)) continue;
+        lapse.hasCommonOwner = true;
         lapse.isRetried = looksRandom(owner) || isSameClient(lapse.holder, holder);
       }
     }
@@ -166,6 +171,7 @@ export class Lapses {
     if (lapse === undefined) return;
     if (lapse.reported !== 'proven') lapse.reported = update.reported ?? lapse.reported;
     lapse.isReleased ||= update.isReleased;
+    lapse.isRetried ||= update.isRetried === true;
     lapse.metToken = Math.max(lapse.metToken, update.metToken ?? 0);
   }
 

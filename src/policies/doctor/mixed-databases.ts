@@ -37,7 +37,17 @@ export class MixedDatabases {
   leaseGranted(last: Lease, find: FindLease): void {
     const single = last.db === 0 ? last : find(0, last.key);
     if (single === undefined || looksLikeData(single.value)) return;
-    if (this.#doctor.copies.databasesOf(single).length === 1) this.#add(last, single, find);
+    if (this.#doctor.copies.databasesOf(single).length > 1) return;
+    if (last.key.length > limits.lockBytesMax) return;
+    if (this.#overlaps.size >= limits.mixedLockCountMax) return;
+    const leases = [last, ...this.#doctor.copies.findOthers(last, find)].filter(
+      ({ expiresAtMs }) => expiresAtMs === NEVER || expiresAtMs > grantedAtMs(last),
+    );
+    // While the list is still being learned, more copies are better evidence.
+    if (leases.length <= (this.#overlaps.get(last.key)?.leases.length ?? 0)) return;
+    const overlap = { single, leases, last };
+    if (leases.some(({ db }) => db === 0) && this.#findRival(overlap))
+      this.#overlaps.set(last.key, overlap);
   }
 
   review(keyspace: Keyspace, isLeader: boolean): void {
@@ -49,19 +59,6 @@ export class MixedDatabases {
       const isInterrupted = this.#doctor.recent.mayBeRetry(nowMs, overlap.last, nowMs);
       if (isLeader && !isInterrupted) this.#report(keyspace, overlap);
     }
-  }
-
-  #add(last: Lease, single: Lease, find: FindLease): void {
-    if (last.key.length > limits.lockBytesMax) return;
-    if (this.#overlaps.size >= limits.mixedLockCountMax) return;
-    const leases = [last, ...this.#doctor.copies.findOthers(last, find)].filter(
-      ({ expiresAtMs }) => expiresAtMs === NEVER || expiresAtMs > grantedAtMs(last),
-    );
-    // While the list is still being learned, more copies are better evidence.
-    if (leases.length <= (this.#overlaps.get(last.key)?.leases.length ?? 0)) return;
-    const overlap = { single, leases, last };
-    if (leases.some(({ db }) => db === 0) && this.#findRival(overlap))
-      this.#overlaps.set(last.key, overlap);
   }
 
   /** Returns a copy whose holder had the lock in a list without database 0. */

@@ -45,6 +45,7 @@ export interface LapseUpdate {
   readonly token: number;
   readonly grant: ByteString;
   readonly isReleased: boolean;
+  readonly isRetried?: boolean;
   readonly reported?: Certainty | undefined;
   readonly metToken?: number | undefined;
 }
@@ -162,6 +163,7 @@ const hasNoteShape = shape({
       token: number,
       grant: text,
       isReleased: flag,
+      isRetried: optional(flag),
       reported: optional(oneOf(certainties)),
       metToken: optional(number),
     }),

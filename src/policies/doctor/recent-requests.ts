@@ -25,32 +25,20 @@ export interface Failover {
   readonly untilMs: number;
 }
 
-interface Extension {
-  readonly atMs: number;
-  readonly expiresAtMs: number;
-}
-
 /**
  * The leader's memory of recent requests. It decides the cases that the lapses leave open. It is
  * bounded and not replicated, so each answer has to be harmless if the request has been forgotten.
  */
 export class RecentRequests {
-  readonly #countMax: number;
   readonly #readings: RecentMap<ByteString, Reading>;
   /** The last key that each process was refused. */
   readonly #refusals: RecentMap<ByteString, { key: ByteString; atMs: number }>;
   readonly #checkers: RecentMap<ByteString, true>;
   readonly #marks: RecentMap<number, LeaseMark>;
   #hasReadings = false;
-  #extensions = new Map<ByteString, Extension>();
-  #extensionsWeight = 0;
-  #olderExtensions = new Map<ByteString, Extension>();
-  /** The two maps contain all extensions since the first of these log times. */
-  #extensionsSinceMs: readonly [older: number, recent: number] = [0, 0];
   #failovers: readonly Failover[] = [];
 
   constructor(countMax: number) {
-    this.#countMax = countMax;
     this.#readings = new RecentMap(countMax);
     this.#refusals = new RecentMap(countMax);
     this.#checkers = new RecentMap(countMax);
@@ -102,41 +90,6 @@ export class RecentRequests {
     return this.#marks.find(token);
   }
 
-  noteExtension(lease: Lease, extension: Extension): void {
-    const { key } = lease;
-    if (key.length > limits.lockBytesMax) return;
-    if (this.#extensionsWeight >= this.#countMax) {
-      this.#olderExtensions = this.#extensions;
-      this.#extensions = new Map();
-      this.#extensionsWeight = 0;
-      this.#extensionsSinceMs = [this.#extensionsSinceMs[1], extension.atMs];
-    }
-    const { size } = this.#extensions;
-    if (this.#extensions.set(idOfLock(lease), extension).size > size)
-      this.#extensionsWeight += weightOf(key);
-  }
-
-  /** Returns the time to live that the lease got last; undefined if that is unknown. */
-  findTtlMs(lease: Lease): number | undefined {
-    const { key, expiresAtMs } = lease;
-    const sinceMs = grantedAtMs(lease);
-    const id = idOfLock(lease);
-    const last = this.#extensions.get(id) ?? this.#olderExtensions.get(id);
-    if (last !== undefined && last.atMs >= sinceMs) {
-      const isKnown = last.expiresAtMs === expiresAtMs && last.atMs >= this.#extensionsSinceMs[0];
-      return isKnown ? expiresAtMs - last.atMs : undefined;
-    }
-    const isKnown = sinceMs >= this.#extensionsSinceMs[0] && key.length <= limits.lockBytesMax;
-    return isKnown ? expiresAtMs - sinceMs : undefined;
-  }
-
-  /** Another leader may have extended the leases before this time. */
-  noteNewTerm(failover: Failover): void {
-    this.#extensionsSinceMs = [failover.untilMs, failover.untilMs];
-    // The first term of a partition follows no other.
-    if (failover.fromMs > 0) this.noteFailover(failover);
-  }
-
   noteFailover(failover: Failover): void {
     this.#failovers = [...this.#failovers.slice(1 - limits.failoverCountMax), failover];
   }
@@ -157,10 +110,6 @@ export class RecentRequests {
 /** A long key takes the memory of several requests. */
 function weightOf(key: ByteString): number {
   return 1 + Math.floor(key.length / 128);
-}
-
-function idOfLock({ db, key }: Lease): ByteString {
-  return db === 0 ? key : `${db} ${key}`;
 }
 
 function idOfProcess({ name, peerAddress }: Holder): ByteString {

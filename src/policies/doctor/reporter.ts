@@ -5,7 +5,7 @@ import { grantedAtMs } from '../../keyspace/grant.ts';
 import type { Lease } from '../../keyspace/lease.ts';
 import type { Change } from '../../keyspace/lock-watcher.ts';
 import { clientOf, findAcquirer, isSameClient, type Sender } from './client.ts';
-import type { Examination } from './examination.ts';
+import type { Examination, Subject } from './examination.ts';
 import { type Finding, type FindingFields, type FindingKind, findingOf } from './finding.ts';
 import { findHandover, weightMax, withHandovers } from './habits.ts';
 import type { Lapse } from './lapses.ts';
@@ -27,8 +27,6 @@ import {
   type Story,
   takenStory,
 } from './wording.ts';
-
-type Subject = Pick<Lease, 'db' | 'key'>;
 
 type Draft = { -readonly [Name in keyof Note]?: Note[Name] };
 
@@ -80,6 +78,11 @@ export class Reporter {
     this.#update(lapse, { isReleased: true }, {});
   }
 
+  /** Records a refused attempt of the lapse's owner. Its clean-up may reach another leader. */
+  retried(lapse: Lapse): void {
+    this.#update(lapse, { isReleased: false, isRetried: true }, {});
+  }
+
   /** Reports a lapsed holder that has changed the next holder's lease, as ShedLock's DEL does. */
   taken(suspicion: Suspicion, current: Lease, change: Change): void {
     const { lapse } = suspicion;
@@ -125,10 +128,7 @@ export class Reporter {
 
   /** Reports a SET without NX that has replaced another connection's random owner with its own. */
   overwritten(lease: Lease): void {
-    const story = overwriteStory(
-      { sender: this.#request.sender, holder: findAcquirer(lease) },
-      false,
-    );
+    const story = overwriteStory(this.#request.sender, lease, false);
     const finding = this.#finding('lock-taken-away', lease, story, { isPossible: true });
     this.#note(lease, { finding, victim: this.#victim(lease, 'overwritten', 'possible') });
   }
@@ -223,10 +223,7 @@ export class Reporter {
   #blockedWithoutLapse(lease: Lease, change: Change): void {
     this.#judgedKeys.add(lease.key);
     if (change !== 'replace') return this.#note(lease, { isBlocked: true });
-    const story = overwriteStory(
-      { sender: this.#request.sender, holder: findAcquirer(lease) },
-      true,
-    );
+    const story = overwriteStory(this.#request.sender, lease, true);
     const finding = this.#finding('lock-taken-away', lease, story, { isGuarded: true });
     this.#note(lease, { isBlocked: true, finding });
   }
@@ -293,13 +290,7 @@ export class Reporter {
     const story = lapsedStory(request, hasRival ? next : undefined, isGuarded);
     const lateMs = request.atMs - lapse.lease.expiresAtMs;
     const isRepeated = !isGuarded && lapse.reported !== undefined;
-    const details = {
-      lateMs,
-      isOverlap,
-      isGuarded,
-      isPossible: !isProven,
-      ...(isRepeated && { isRepeated }),
-    };
+    const details = { lateMs, isOverlap, isGuarded, isPossible: !isProven, isRepeated };
     return this.#finding('late-holder', lapse.lease, story, details);
   }
 

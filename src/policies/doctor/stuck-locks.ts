@@ -7,6 +7,7 @@ import { kindOf } from '../../keyspace/key-kind.ts';
 import type { Keyspace } from '../../keyspace/keyspace.ts';
 import { type Lease, leaseOfHold, NEVER } from '../../keyspace/lease.ts';
 import type { LeaseChange } from '../../keyspace/lock-watcher.ts';
+import { idOf } from './activity.ts';
 import { clientOf, findAcquirer, type Sender } from './client.ts';
 import { type ConnectionReport, findClosedAtMs, type Sighting } from './connection-report.ts';
 import type { DoctorState } from './examination.ts';
@@ -240,7 +241,7 @@ export class StuckLocks {
     if (holder === undefined || this.#weight + ofPattern >= this.#weightMax) return undefined;
     // The leader doesn't see every extension of a member or of one of several holders.
     const isPlain = stored.type === 'string' || stored.type === 'hash';
-    const ttlMs = isPlain ? this.#doctor.recent.findTtlMs(lease) : undefined;
+    const ttlMs = isPlain ? this.#doctor.findTtlMs(lease, nowMs) : undefined;
     const sinceMs = ttlMs === undefined ? nowMs : lease.expiresAtMs - ttlMs;
     // A holder that extends its lease may do so rarely, but not much later than before.
     const gapMs = Math.min(2 * (sinceMs - grantedAtMs(lease)), 0.8 * (ttlMs ?? 0));
@@ -322,8 +323,4 @@ function contains(stored: Lease, lease: Lease): boolean {
 function isSameLease(one: Lease, other: Lease): boolean {
   const isSameHold = one.token === other.token && one.grant === other.grant;
   return isSameHold && one.expiresAtMs === other.expiresAtMs && one.value === other.value;
-}
-
-function idOf({ db, key }: Pick<Lease, 'db' | 'key'>): ByteString {
-  return `${db} ${key}`;
 }

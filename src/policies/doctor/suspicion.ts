@@ -44,7 +44,8 @@ export function findSuspicion(
   if (current !== undefined && request.names(ownersOf(current))) {
     // An owner such as `1` says nothing if the lapsed holder had it too.
     if (looksRandom(current.value) || named?.owners[0] !== current.value) return undefined;
-  } else if (named !== undefined && !named.isRetried) return { lapse: named, isProven: true };
+  } else if (named !== undefined && !named.isRetried)
+    return { lapse: named, isProven: !named.hasCommonOwner };
 
   const { clients, connections } = state.habitsOf(subject.key);
   if (isRegular(clients)) return undefined;
@@ -79,9 +80,11 @@ function mayBeNoLock(request: Examination, lapse: Lapse, current: Lease | undefi
   const { lease, owners, ending } = lapse;
   // A worker that finishes a unique job may have lost a lease, or have just enqueued a duplicate.
   if (ending === 'suspected' || ending === 'unowned') return true;
+  // All clients of a throttle store the same value, and any of them may reset it.
+  if (lease.value === current?.value) return true;
   if (owners.some(looksRandom)) return false;
   if (ending === 'flushed') return true;
-  if (current !== undefined && isNumber(lease.value) && !request.names(owners)) return true;
+  if (current !== undefined && isNumber(lease.value)) return true;
   const { all = [], lastReleased } = request.state.lapses.find(lease.key) ?? {};
   const since = all.filter((it) => it.lease.token > (lastReleased?.token ?? 0));
   return (

@@ -4,7 +4,7 @@ import { limits } from '../../base/limits.ts';
 import { grantedAtMs } from '../../keyspace/grant.ts';
 import { defaultUserName, type Lease } from '../../keyspace/lease.ts';
 import type { Change } from '../../keyspace/lock-watcher.ts';
-import { hasOwnName, isSameClient, isSameProcess, type Sender } from './client.ts';
+import { findAcquirer, hasOwnName, isSameClient, isSameProcess, type Sender } from './client.ts';
 import type { Finding, FindingKind } from './finding.ts';
 import type { Lapse } from './lapses.ts';
 import type { StuckFacts } from './note.ts';
@@ -191,12 +191,9 @@ export function lossStory(request: LapsedRequest, rival: Rival | undefined): Sto
 }
 
 /** Without the guard, the key may be a cache, so only a blocked SET is certainly a fault. */
-export function overwriteStory(
-  clients: { readonly sender: Sender; readonly holder: Sender | undefined },
-  isGuarded: boolean,
-): Story {
-  const sender = partyOf(clients.sender, [clients.holder]);
-  const holder = rivalOf(clients.holder, clients.sender);
+export function overwriteStory(client: Sender, lease: Lease, isGuarded: boolean): Story {
+  const sender = partyOf(client, [findAcquirer(lease)]);
+  const holder = rivalOf(findAcquirer(lease), client);
   const deed = isGuarded ? 'trying to overwrite' : 'overwriting';
   return [
     `${blame(sender, isGuarded)} for ${deed} the lease of ${holder.full}.`,

@@ -106,8 +106,6 @@ const silent: Record<string, string> = {
   'the last moment of a shortened lease': `${held}; a PEXPIRE k 2000; 1900; a DEL k`,
   'the last moment of a lease after a failover': `100; ${held}; failover; a PEXPIRE k 20000; 19000;
     a DEL k`,
-  'an unknown time to live after a failover': `100; a SET k A NX PX 100000; failover; 95000;
-    a DEL k`,
   "a throttle's SETNX and EXPIRE at the last moment": `${held}; 9500; a SETNX k x; a EXPIRE k 10`,
   'a release in time for an expiry that was set late':
     'a SETNX k A; 9000; a PEXPIRE k 1000; 500; a DEL k',
@@ -140,6 +138,7 @@ test.each(Object.entries(silent))('%s causes no finding', (_, story) => {
 
 const findings: Record<string, Record<string, string>> = {
   'close-call billing 1': {
+    'a lease of an earlier leader': '100; a SET k A NX PX 100000; failover; 95000; a DEL k',
     'one of two readers': `a KLOCK k A 10000 SHARED; b KLOCK k B 60000 SHARED; 9500;
       a KEXTEND k A 10000`,
     'another connection of the pool': `${held}; 9500; a2 release k A`,
@@ -295,7 +294,7 @@ test.each<[string, string, ...string[]]>([
   [
     'a late script with a constant owner',
     `${late('1', '1')}; a release k 1`,
-    'proven overlap fits-guard released victim:taken clients:-1',
+    'possible released victim:suspected clients:-1',
   ],
   [
     'a DEL from the host of a late holder',

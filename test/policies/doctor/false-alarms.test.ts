@@ -266,9 +266,9 @@ describe('a release in a transaction', () => {
     expect(clinic.summary()).toContain('lock-taken-away billing 1 !');
   });
 
-  test('takes a lock away despite WATCH if all holders have one owner', () => {
+  test('may take a lock away despite WATCH if all holders have one owner', () => {
     const clinic = new Clinic().handOver('k', ['locked', 'locked']);
     release(clinic.billing);
-    expect(clinic.summary()).toContain('lock-taken-away billing 1 !');
+    expect(clinic.summary()).toContain('lock-taken-away billing 1');
   });
 });

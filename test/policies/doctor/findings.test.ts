@@ -171,10 +171,10 @@ describe('a lock is taken away', () => {
     expect(clinic.summary()).toEqual(['lock-taken-away billing 1 !']);
   });
 
-  test('by a script, if all clients use the same owner', () => {
+  test('possibly by a script, if all clients use the same owner', () => {
     const clinic = new Clinic().handOver('k', ['1', '1']);
     expect(clinic.billing.eval(RELEASE, 'k 1')).toBe(1);
-    expect(clinic.summary()).toEqual(['lock-taken-away billing 1 !']);
+    expect(clinic.summary()).toEqual(['lock-taken-away billing 1']);
   });
 
   test('by each victim in turn', () => {

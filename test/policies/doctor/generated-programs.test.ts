@@ -8,7 +8,8 @@ import { Clinic, EXTEND, type Patient, RANDOM_A, RELEASE } from './clinic.ts';
 /*
  * The threads of two processes compete for a lock, one command at a time. They are correct: a
  * holder sends each request while its lease is valid, or abandons the lease. Only a clean-up that
- * compares the owner may follow a refusal, a failed extension or a release.
+ * compares the owner may follow a refusal, a failed extension or a release, and only if no other
+ * thread has that owner.
  */
 
 const ttlMs = 1_000;
@@ -59,6 +60,8 @@ const programs = fc.record({
   /** With 1, the threads of a process share a connection. */
   poolSize: fc.integer({ min: 1, max: 3 }),
   ownerPrefix: fc.constantFrom(RANDOM_A, 'job-', ''),
+  /** A thread has a fixed owner in Redisson. With `program`, the owner is a constant. */
+  ownerScope: fc.constantFrom('job', 'thread', 'program'),
   isExtending: fc.boolean(),
   release: fc.constantFrom(...comparing, 'DEL'),
   cleanUp: fc.constantFrom(...comparing, undefined),
@@ -69,16 +72,16 @@ type Program = typeof programs extends fc.Arbitrary<infer Value> ? Value : never
 type Step = Program['steps'][number];
 
 interface Job {
-  readonly owner: string;
   readonly commands: Commands;
   next: IteratorResult<Args>;
 }
 
-function* commandsOf({ isExtending, release, cleanUp }: Program, owner: string): Commands {
+function* commandsOf(program: Program, owner: string): Commands {
+  const { isExtending, release, cleanUp, ownerScope } = program;
   let isHeld = (yield ['SET', 'k', owner, 'NX', 'PX', `${ttlMs}`]) === 'OK';
   if (isHeld && isExtending) isHeld = (yield ['EVAL', EXTEND, '1', 'k', owner, `${ttlMs}`]) === 1;
   if (isHeld) yield* releases[release](owner);
-  if (cleanUp !== undefined) yield* releases[cleanUp](owner);
+  if (cleanUp !== undefined && ownerScope !== 'program') yield* releases[cleanUp](owner);
 }
 
 class Run {
@@ -88,6 +91,7 @@ class Run {
   readonly #jobs = new Map<number, Job>();
   readonly #isFaulty: boolean;
   #jobCount = 0;
+  #lastAcquirer: Job | undefined;
 
   /** @param isFaulty whether a job continues after it has abandoned its lease */
   constructor(program: Program, isFaulty: boolean) {
@@ -120,7 +124,9 @@ class Run {
     assert(patient !== undefined, 'a step has a connection');
     const job = this.#jobOf(thread);
     const args: Args = job.next.value;
-    const isHolder = event !== 'none' && clinic.cron.say('GET k') === job.owner;
+    const isHeld = clinic.cron.say('EXISTS k') === 1;
+    const isHolder = isHeld && this.#lastAcquirer === job;
+    if (!isHeld && args[0] === 'SET') this.#lastAcquirer = job;
     if (event === 'failover' && this.#hasTimeLeft()) clinic.cluster.lead(1 + (thread % nodeCount));
     if (event === 'abandon' && isHolder) {
       this.#awaitExpiry();
@@ -139,9 +145,10 @@ class Run {
     const known = this.#jobs.get(thread);
     if (known !== undefined && !known.next.done) return known;
     this.#jobCount += 1;
-    const owner = `${this.#program.ownerPrefix}${this.#jobCount}`;
+    const { ownerPrefix, ownerScope } = this.#program;
+    const owner = ownerPrefix + { job: this.#jobCount, thread, program: 1 }[ownerScope];
     const commands = commandsOf(this.#program, owner);
-    const job = { owner, commands, next: commands.next() };
+    const job = { commands, next: commands.next() };
     this.#jobs.set(thread, job);
     return job;
   }
@@ -178,6 +185,26 @@ test('a correct program gets no serious finding', () => {
   );
 });
 
+test('a throttle with a constant value gets no serious finding, whichever client resets it', () => {
+  const uses = fc.record({
+    client: fc.constantFrom('billing', 'mailer', 'cron'),
+    isReset: fc.boolean(),
+    pauseMs: fc.constantFrom(0, 1_500),
+  });
+  const values = fc.constantFrom('true', '1', '', RANDOM_A);
+  fc.assert(
+    fc.property(values, fc.array(uses, { minLength: 8 }), (value, all) => {
+      const clinic = new Clinic();
+      for (const { client, isReset, pauseMs } of all) {
+        clinic[client].say(isReset ? 'DEL k' : `SET k ${value} NX PX ${ttlMs}`);
+        clinic.wait(pauseMs);
+      }
+      expect(clinic.summary().join()).not.toContain('!');
+    }),
+    { seed: seedOf(), numRuns: numberFromEnvironment('FENCEPOST_PROGRAMS', 20) },
+  );
+});
+
 test.each(['script', 'DEL'] as const)(
   'a job that outlasts its lease gets one, released by %s',
   (release) => {
@@ -188,6 +215,7 @@ test.each(['script', 'DEL'] as const)(
           ...program,
           nodeCount: 1,
           hasNames: true,
+          ownerScope: 'job',
           release,
           isExtending: false,
           cleanUp: undefined,

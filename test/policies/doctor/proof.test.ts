@@ -1,9 +1,31 @@
 import { describe, expect, test } from 'vitest';
-import { Clinic, type Patient, RANDOM_A, RANDOM_B } from './clinic.ts';
+import { Clinic, type Patient, RANDOM_A, RANDOM_B, RELEASE } from './clinic.ts';
 
 /* Requests that a correct program could have sent, and the further evidence that proves a fault. */
 
 const PICKLED = '\x80\x05\x88.';
+
+describe('a value that another client stores too is no proof', () => {
+  test.each(['DEL k', 'DELEX k IFEQ true'])('for %s', (line) => {
+    const clinic = new Clinic().handOver('k', ['true', 'true']);
+    clinic.billing.say(line);
+    expect(clinic.summary()).toEqual(['lock-taken-away billing 1']);
+  });
+
+  test('once the later lease has ended', () => {
+    const clinic = new Clinic().handOver('k', ['true', 'true']);
+    for (const client of [clinic.mailer, clinic.billing]) client.say('DELEX k IFEQ true');
+    expect(clinic.summary()).toEqual(['late-holder billing 1']);
+  });
+});
+
+test.each(['me', RANDOM_A])('a new leader knows that the owner %s has tried again', (owner) => {
+  const clinic = new Clinic({ nodeCount: 3 }).handOver('k', [owner, RANDOM_B]).wait(200);
+  expect(clinic.billing.say(`SET k ${owner} NX PX 1000`)).toBeNull();
+  clinic.cluster.lead(2);
+  clinic.billing.eval(RELEASE, `k ${owner}`);
+  expect(clinic.summary()).toEqual([]);
+});
 
 describe('a number is no owner', () => {
   test('so the reset of a throttle is only possibly late', () => {
