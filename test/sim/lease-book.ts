@@ -217,8 +217,10 @@ export class LeaseBook {
       lease.key.startsWith(lateTag);
     // `GuardChecker` decides which leases workers may replace.
     const isLock = lease.db < limits.databaseCount && !isData && !isProgramKey(lease.key);
+    // `PlainDelClient` marks its job as done, which must keep the key taken for as long.
+    const isDone = lease.value === 'done' && lease.expiresAtMs === holder?.expiresAtMs;
     check(
-      holder === undefined || !group.keepsLocks || joins || !isLock,
+      holder === undefined || !group.keepsLocks || joins || isDone || !isLock,
       'a lock never has two holders by log time',
       () => {
         return `${lease.key} is granted to ${lease.value} while ${holder?.value} holds it`;
