@@ -1,7 +1,6 @@
 import { availableParallelism } from 'node:os';
 import { defineConfig } from 'vitest/config';
 import { BaseSequencer, type TestSpecification } from 'vitest/node';
-import { leftOutFiles } from './test/release/left-out-files.ts';
 
 /** The timeouts only end tests that hang, so they are generous enough for a busy machine. */
 function level(name: string) {
@@ -9,16 +8,18 @@ function level(name: string) {
   return {
     name,
     include: [isQuick ? 'test/**/*.test.ts' : `{test,compat}/**/*.${name}.test.ts`],
-    exclude: ['**/node_modules/**', ...(isQuick ? ['**/*.*.test.ts'] : []), ...leftOutFiles()],
+    exclude: ['**/node_modules/**', ...(isQuick ? ['**/*.*.test.ts'] : [])],
     pool: 'forks' as const,
     // For the files that start servers without `test/harness/product.ts`, which has the reason.
     env: { EXIT_ON_FENCEPOST_BUG: '1' },
-    tags: [{ name: 'nightly', description: 'repeats a mechanism that every commit tests' }],
     testTimeout: 120_000,
     hookTimeout: 120_000,
     expect: { poll: { timeout: 30_000 } },
   };
 }
+
+/** A tag would do nothing in the other projects, so Vitest rejects it there. */
+const tags = [{ name: 'nightly', description: 'repeats a mechanism that every commit tests' }];
 
 /** Loading the modules again for each file would take longer than the tests. */
 const inSharedWorkers = {
@@ -68,7 +69,7 @@ export default defineConfig({
     globalSetup: ['test/harness/fresh-build.ts'],
     projects: [
       { ...level('quick'), ...inSharedWorkers },
-      { ...level('commit'), ...inOwnWorkers },
+      { ...level('commit'), ...inOwnWorkers, tags },
       { ...level('nightly'), ...inOwnWorkers },
       { ...level('release'), ...oneAtATime },
     ].map((test) => ({ test })),

@@ -1,5 +1,4 @@
 import { defineConfig } from 'vitest/config';
-import { leftOutFiles } from '../test/release/left-out-files.ts';
 
 /*
  * The configuration of `npm run compat`. In addition to the clients that `npm run test:all`
@@ -15,7 +14,7 @@ function project(name: string, include: string[], exclude: string[], groupOrder:
   return {
     name,
     include,
-    exclude: ['**/node_modules/**', ...exclude, ...leftOutFiles()],
+    exclude: ['**/node_modules/**', ...exclude],
     tags: [{ name: 'nightly' }],
     env: { COMPAT_ALL_FAULTS: process.env.COMPAT_ALL_FAULTS ?? '1', EXIT_ON_FENCEPOST_BUG: '1' },
     testTimeout: 60_000,

@@ -19,8 +19,9 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        # The oldest supported version, the image's, and the newest. The nightly run adds the others.
-        node: [20, 26, current]
+        # The oldest supported version, the image's, and the newest. The stage `node` adds the others.
+        # The budget's figures differ even between minor versions.
+        node: [20.20.2, 26.10.0, current]
     # The tests expect Debian 12's programs. Network namespaces and mounts need the privileges.
     container:
       image: node:${{ matrix.node }}-bookworm

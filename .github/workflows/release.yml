@@ -9,11 +9,18 @@ permissions:
   contents: read
 
 jobs:
-  nightly:
-    uses: ./.github/workflows/nightly.yml
+  stages:
+    strategy:
+      fail-fast: false
+      matrix:
+        # The stages of `npm run test:release`. Run the searches before you push the tag.
+        stage: [tests, node, slow, compat, budget, fixed-sim, mutants]
+    uses: ./.github/workflows/stage.yml
+    with:
+      stage: ${{ matrix.stage }}
 
   build:
-    needs: nightly
+    needs: stages
     runs-on: ubuntu-24.04
     timeout-minutes: 30
     steps:

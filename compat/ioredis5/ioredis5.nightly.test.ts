@@ -1,5 +1,4 @@
 import { Redis } from 'ioredis5';
-import { describe } from 'vitest';
 import { type IoredisVersion, ioredisConnection, ioredisLocks } from '../adapters/ioredis.ts';
 import { installedVersion } from '../harness/installed-version.ts';
 import { describeForwardedClient } from '../suites/cluster-suite.ts';
@@ -13,7 +12,5 @@ const ioredis5: IoredisVersion = {
 };
 
 describeLockClient(ioredisLocks(ioredis5), import.meta.url);
-describe('nightly', { tags: 'nightly' }, () => {
-  describeForwardedClient(ioredisLocks(ioredis5));
-});
+describeForwardedClient(ioredisLocks(ioredis5));
 describeConnection(ioredisConnection(ioredis5));

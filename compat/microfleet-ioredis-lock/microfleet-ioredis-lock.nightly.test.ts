@@ -5,7 +5,6 @@ import {
   LockReleaseError,
 } from '@microfleet/ioredis-lock';
 import { Redis } from 'ioredis';
-import { describe } from 'vitest';
 import {
   acquireOnce,
   type HeldLock,
@@ -58,6 +57,4 @@ function isRefusal(error: unknown): boolean {
 }
 
 describeLockClient(microfleetIoredisLock, import.meta.url);
-describe('nightly', { tags: 'nightly' }, () => {
-  describeForwardedClient(microfleetIoredisLock);
-});
+describeForwardedClient(microfleetIoredisLock);

@@ -1,6 +1,5 @@
 import createWarlock from 'node-redis-warlock';
 import { createClient } from 'redis3';
-import { describe } from 'vitest';
 import { type LockClient, pollMs, triesWithin } from '../adapters/lock-client.ts';
 import { installedVersion } from '../harness/installed-version.ts';
 import { describeForwardedClient } from '../suites/cluster-suite.ts';
@@ -70,6 +69,4 @@ function release(unlock: Unlock): Promise<boolean> {
 }
 
 describeLockClient(nodeRedisWarlock, import.meta.url);
-describe('nightly', { tags: 'nightly' }, () => {
-  describeForwardedClient(nodeRedisWarlock);
-});
+describeForwardedClient(nodeRedisWarlock);

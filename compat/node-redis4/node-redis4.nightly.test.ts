@@ -1,5 +1,4 @@
 import { createClient, WatchError } from 'redis4';
-import { describe } from 'vitest';
 import {
   type NodeRedisVersion,
   nodeRedisConnection,
@@ -18,7 +17,5 @@ const nodeRedis4: NodeRedisVersion = {
 };
 
 describeLockClient(nodeRedisLocks(nodeRedis4), import.meta.url);
-describe('nightly', { tags: 'nightly' }, () => {
-  describeForwardedClient(nodeRedisLocks(nodeRedis4));
-});
+describeForwardedClient(nodeRedisLocks(nodeRedis4));
 describeConnection(nodeRedisConnection(nodeRedis4));

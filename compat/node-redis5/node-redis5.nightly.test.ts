@@ -1,5 +1,4 @@
 import { createClient, WatchError } from 'redis5';
-import { describe } from 'vitest';
 import {
   type NodeRedisVersion,
   nodeRedisConnection,
@@ -18,7 +17,5 @@ const nodeRedis5: NodeRedisVersion = {
 };
 
 describeLockClient(nodeRedisLocks(nodeRedis5), import.meta.url);
-describe('nightly', { tags: 'nightly' }, () => {
-  describeForwardedClient(nodeRedisLocks(nodeRedis5));
-});
+describeForwardedClient(nodeRedisLocks(nodeRedis5));
 describeConnection(nodeRedisConnection(nodeRedis5));

@@ -1,5 +1,4 @@
 import { createClient, WatchError } from 'redis6';
-import { describe } from 'vitest';
 import {
   type NodeRedisVersion,
   nodeRedisConnection,
@@ -18,7 +17,5 @@ const nodeRedis6: NodeRedisVersion = {
 };
 
 describeLockClient(nodeRedisLocks(nodeRedis6), import.meta.url);
-describe('nightly', { tags: 'nightly' }, () => {
-  describeForwardedClient(nodeRedisLocks(nodeRedis6));
-});
+describeForwardedClient(nodeRedisLocks(nodeRedis6));
 describeConnection(nodeRedisConnection(nodeRedis6));

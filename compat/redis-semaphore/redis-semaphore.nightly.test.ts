@@ -1,7 +1,7 @@
 import { randomUUID } from 'node:crypto';
 import { Redis } from 'ioredis';
 import { type LockOptions, Mutex, RedlockMultiSemaphore, RedlockMutex } from 'redis-semaphore';
-import { describe, expect, onTestFinished } from 'vitest';
+import { expect, onTestFinished } from 'vitest';
 import { type HeldLock, type LockClient, pollMs } from '../adapters/lock-client.ts';
 import { connectToAll, quitAll, readToken } from '../adapters/redlock.ts';
 import { installedVersion } from '../harness/installed-version.ts';
@@ -171,18 +171,14 @@ describeLockClient(redisSemaphore, import.meta.url);
 describeLockClient(redisSemaphoreRefreshing, import.meta.url, {
   listing: 'refreshing-commands.txt',
 });
-describe('nightly', { tags: 'nightly' }, () => {
-  describeForwardedClient(redisSemaphore, leaderFaults);
-});
+describeForwardedClient(redisSemaphore, leaderFaults);
 if (runsAllFaults) describeFailover(redisSemaphoreRefreshing);
 
 const redlockMutex = { ...redisSemaphore, name: 'redis-semaphore (RedlockMutex)' };
-describe('nightly', { tags: 'nightly' }, () => {
-  const checks = [
-    { name: 'a mutex that is used again gets a new token each time', run: reusesMutex },
-  ];
-  describeDatabaseList(redlockMutex, { checks });
-  describeRedlockList(redlockMutex, { checks });
-  describeListOfClientPorts(redlockMutex, {}, ['--unique-owners', 'mutex:*']);
-  describeDatabaseList(multiSemaphoreClient());
-});
+const checks = [
+  { name: 'a mutex that is used again gets a new token each time', run: reusesMutex },
+];
+describeDatabaseList(redlockMutex, { checks });
+describeRedlockList(redlockMutex, { checks });
+describeListOfClientPorts(redlockMutex, {}, ['--unique-owners', 'mutex:*']);
+describeDatabaseList(multiSemaphoreClient());

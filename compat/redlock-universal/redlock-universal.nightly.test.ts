@@ -5,7 +5,6 @@ import {
   LockAcquisitionError,
   NodeRedisAdapter,
 } from 'redlock-universal';
-import { describe } from 'vitest';
 import {
   acquireOnce,
   type Endpoint,
@@ -91,8 +90,6 @@ function isRefusal(error: unknown): boolean {
 }
 
 describeLockClient(redlockUniversal, import.meta.url);
-describe('nightly', { tags: 'nightly' }, () => {
-  describeForwardedClient(redlockUniversal);
-  describeDatabaseList(redlockUniversal);
-  describeRedlockList(redlockUniversal);
-});
+describeForwardedClient(redlockUniversal);
+describeDatabaseList(redlockUniversal);
+describeRedlockList(redlockUniversal);

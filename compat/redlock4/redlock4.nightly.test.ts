@@ -1,4 +1,3 @@
-import { describe } from 'vitest';
 import { describeForwardedClient } from '../suites/cluster-suite.ts';
 import { describeLockClient } from '../suites/contract-suite.ts';
 import {
@@ -11,9 +10,7 @@ import { redlock4Client } from './redlock4-client.ts';
 const redlock4 = redlock4Client();
 
 describeLockClient(redlock4, import.meta.url);
-describe('nightly', { tags: 'nightly' }, () => {
-  describeForwardedClient(redlock4);
-  describeDatabaseList(redlock4, { takesSeveralKeys: true });
-  describeRedlockList(redlock4, { takesSeveralKeys: true });
-  describeListOfClientPorts(redlock4, { takesSeveralKeys: true });
-});
+describeForwardedClient(redlock4);
+describeDatabaseList(redlock4, { takesSeveralKeys: true });
+describeRedlockList(redlock4, { takesSeveralKeys: true });
+describeListOfClientPorts(redlock4, { takesSeveralKeys: true });

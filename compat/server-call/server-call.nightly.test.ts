@@ -18,5 +18,5 @@ const client: LockClient = {
 // Redis doesn't know the name `server`; only Valkey does.
 describe.skipIf(targetKind === 'redis')('the lock recipe for Valkey', () => {
   describeLockClient(client, import.meta.url);
-  describe('nightly', { tags: 'nightly' }, () => describeForwardedClient(client));
+  describeForwardedClient(client);
 });

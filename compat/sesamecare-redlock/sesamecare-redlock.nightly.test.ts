@@ -1,6 +1,5 @@
 import { ExecutionError, Redlock } from '@sesamecare-oss/redlock';
 import { Redis } from 'ioredis';
-import { describe } from 'vitest';
 import { redlockClient } from '../adapters/redlock.ts';
 import { installedVersion } from '../harness/installed-version.ts';
 import { describeForwardedClient } from '../suites/cluster-suite.ts';
@@ -17,9 +16,7 @@ const sesamecareRedlock = redlockClient({
 });
 
 describeLockClient(sesamecareRedlock, import.meta.url);
-describe('nightly', { tags: 'nightly' }, () => {
-  describeForwardedClient(sesamecareRedlock);
-  const listOptions = { takesSeveralKeys: true, returnsAtMajority: true };
-  describeRedlockList(sesamecareRedlock, listOptions);
-  describeListOfClientPorts(sesamecareRedlock, listOptions);
-});
+describeForwardedClient(sesamecareRedlock);
+const listOptions = { takesSeveralKeys: true, returnsAtMajority: true };
+describeRedlockList(sesamecareRedlock, listOptions);
+describeListOfClientPorts(sesamecareRedlock, listOptions);

@@ -129,7 +129,6 @@ describe.skipIf(targetKind !== 'fencepost' || !canCutLinks)('StackExchange.Redis
 
 describe.skipIf(targetKind !== 'fencepost')(
   'with --cluster-enabled yes',
-  { tags: 'nightly' },
   () => {
     let group: NodeGroup;
 

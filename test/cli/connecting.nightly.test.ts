@@ -97,7 +97,7 @@ const mistakes: Record<string, () => readonly [readonly string[], number, string
   'no permission': () => [[secure('redis', server.port), '--user', 'nothing'], 1, 'NOPERM'],
 };
 
-test.for(Object.keys(mistakes))('%s is no outage', { tags: 'nightly' }, async (mistake) => {
+test.for(Object.keys(mistakes))('%s is no outage', async (mistake) => {
   const [flags = [], code, reason = ''] = mistakes[mistake]?.() ?? [];
   for (const result of await runEach(flags)) {
     expect(result).toMatchObject({ code, stderr: expect.stringContaining(reason) });
@@ -105,9 +105,7 @@ test.for(Object.keys(mistakes))('%s is no outage', { tags: 'nightly' }, async (m
   }
 });
 
-test('the client reports a wrong host name, even if another node is down', {
-  tags: 'nightly',
-}, async () => {
+test('the client reports a wrong host name, even if another node is down', async () => {
   const tls = { ca: readFileSync(authority.cert), servername: 'other.example' };
   const client = new FencepostClient({
     nodes: [{ port: tlsPort }, { port: await findFreePort() }],
@@ -132,7 +130,6 @@ async function listen(reply: string): Promise<string[]> {
 
 test.for([[[]], [['--tls']]])(
   'a proxy that closes every connection is an outage %j',
-  { tags: 'nightly' },
   async ([more]) => {
     const results = await runEach([...(await listen('')), ...(more ?? []), '--timeout', '1s']);
     expect(results.map(({ code }) => code)).toEqual([69, 69, 69]);

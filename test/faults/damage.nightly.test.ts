@@ -50,7 +50,6 @@ afterAll(async () => {
 
 describe('after damage to the log of a stopped server', () => {
   test('startup reports the position of the damage, or the state is unchanged', {
-    tags: 'nightly',
     timeout: damageCount * damageMsMax,
   }, async () => {
     const prng = new Prng(seedOf());
@@ -74,7 +73,6 @@ describe('after damage to the log of a stopped server', () => {
   });
 
   test('the same applies to all other files in the data folder', {
-    tags: 'nightly',
     timeout: damageCount * damageMsMax,
   }, async () => {
     const prng = new Prng(seedOf());

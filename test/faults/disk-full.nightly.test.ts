@@ -70,7 +70,7 @@ describe.skipIf(!mounted)('a full disk', () => {
 const roomBytes = 12 * 1024 * 1024;
 
 describe.skipIf(!mounted)('a disk without space for a checkpoint', () => {
-  test('stops the server with exit code 1 and a clear error', { tags: 'nightly' }, async () => {
+  test('stops the server with exit code 1 and a clear error', async () => {
     const small = join(folder, 'small');
     expect(spawnSync('mkdir', [small]).status).toBe(0);
     const size = `size=${roomBytes + 8 * 1024 * 1024}`;

@@ -44,7 +44,7 @@ test('SIGINT stops an idle server gracefully', async () => {
   expect(await server.ended(), server.output).toEqual({ code: 0, signal: null });
 });
 
-describe('the server prints one line and exits for', { tags: 'nightly' }, () => {
+describe('the server prints one line and exits for', () => {
   test('a port in use', async () => {
     const server = await startServer();
     const ended = await serve(['--port', String(server.port), '--data', folder]);

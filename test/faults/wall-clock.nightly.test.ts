@@ -72,7 +72,6 @@ describe.skipIf(lacks('faketime'))('a wall clock that jumps', () => {
     ['one hour behind', -hourSeconds],
   ])(
     "doesn't change any lease if it is %s after a restart",
-    { tags: 'nightly' },
     async (_, offsetSeconds) => {
       await setFakeTime(offsetFile(), 0);
       const dataFolder = await mkdtemp(join(folder, 'restart-'));
@@ -94,7 +93,7 @@ describe.skipIf(lacks('faketime'))('a wall clock that jumps', () => {
     },
   );
 
-  test('is used by PXAT and PEXPIRETIME', { tags: 'nightly' }, async () => {
+  test('is used by PXAT and PEXPIRETIME', async () => {
     await setFakeTime(offsetFile(), 0);
     const server = await startUnderFakeTime();
     const client = await Connection.open(server.port);
@@ -114,9 +113,7 @@ describe.skipIf(lacks('faketime'))('a wall clock that jumps', () => {
   });
 });
 
-test('after SET with PXAT, PTTL never exceeds the requested time', {
-  tags: 'nightly',
-}, async () => {
+test('after SET with PXAT, PTTL never exceeds the requested time', async () => {
   const server = await startServer();
   const client = await Connection.open(server.port);
   const aboveMs: number[] = [];

@@ -1,7 +1,8 @@
 import { readdirSync, readFileSync } from 'node:fs';
 import { relative } from 'node:path';
-import { afterAll, expect, test, vi } from 'vitest';
+import { afterAll, expect, test } from 'vitest';
 import { createVitest, parseCLI, type Vitest } from 'vitest/node';
+import { parse } from 'yaml';
 import { parseOptions } from './options.ts';
 import type { Step } from './stages.ts';
 
@@ -11,39 +12,31 @@ const defaultConfig = 'vitest.config.ts';
 const testFiles = ['test', 'compat'].flatMap(findTestFiles);
 const instances = new Map<string, Vitest>();
 
-// The stage that runs this file may set the variable, and the configuration reads it.
-vi.stubEnv('TEST_LEAVE_OUT', '');
-
 afterAll(() => Promise.all([...instances.values()].map((vitest) => vitest.close())));
 
-test('the nightly level runs every test file, without filtering its tests', async () => {
-  expect(await filesMissedBy(stepsOf())).toEqual([]);
-});
-
-test('the gate alone runs every test file too', async () => {
+test('the fixed stages run every test file, without filtering its tests', async () => {
   expect(await filesMissedBy(stepsOf('--gate'))).toEqual([]);
 });
 
-test('a call with the stage timing runs a timed file only there', async () => {
-  const timed = 'test/system/upgrade.nightly.test.ts';
-  const steps = stepsOf('tests', 'timing').filter(({ env }) => !env?.FENCEPOST_REAL_TIME);
-  expect(await filesMissedBy(steps)).toContain(timed);
-  expect(await filesMissedBy(stepsOf('tests'))).not.toContain(timed);
+test('the fixed stages run no file twice on one version of Node.js', async () => {
+  const files: string[] = [];
+  for (const step of stepsOf('--gate')) files.push(...(await filesOf(step)));
+  expect(files.filter((path, at) => files.indexOf(path) !== at)).toEqual([]);
 });
 
-test('it runs every client library under all faults', async () => {
+test('the stage compat runs every client library under all faults', async () => {
   const missed = await filesMissedBy(stepsOf('compat'));
   expect(missed.filter((path) => path.startsWith('compat/'))).toEqual([]);
 });
 
-test('it enforces the bounds on real time in every file that has one', async () => {
+test('a search enforces the bounds on real time in every file that has one', async () => {
   const steps = stepsOf().filter(({ env }) => env?.FENCEPOST_REAL_TIME === '1');
   const isTimed = (path: string) =>
     /^import .*\/real-time\.ts';$/m.test(readFileSync(path, 'utf8'));
   expect((await filesMissedBy(steps)).filter(isTimed)).toEqual([]);
 });
 
-test('it gives new seeds to every file of the stage tests that takes one', async () => {
+test('a search gives new seeds to every file of the stage tests that takes one', async () => {
   const isRandom = (path: string) => /^import .*\/seed\.ts';$/m.test(readFileSync(path, 'utf8'));
   const missedBy = async (stage: string) => (await filesMissedBy(stepsOf(stage))).filter(isRandom);
   expect(testFiles.filter(isRandom)).not.toEqual([]);
@@ -61,10 +54,13 @@ test('files are reported if their stage is missing, or filters their tests', asy
   }
 });
 
-test('the nightly workflow has a job for every stage', () => {
-  const workflow = readFileSync('.github/workflows/nightly.yml', 'utf8');
-  const [, list = ''] = /^ +stage:\n((?: +- .+\n)+)/m.exec(workflow) ?? [];
-  expect(list.match(/\w[\w-]*/g)).toEqual(parseOptions([]).stages.map(({ name }) => name));
+test.for([
+  ['nightly', 'every stage', []],
+  ['release', 'each fixed stage, and for no search', ['--gate']],
+] as const)('the %s workflow has a job for %s', ([workflow, , args]) => {
+  const { jobs } = parse(readFileSync(`.github/workflows/${workflow}.yml`, 'utf8'));
+  const names = parseOptions(args).stages.map(({ name }) => name);
+  expect(jobs.stages.strategy.matrix.stage).toEqual(names);
 });
 
 test('each file is in one project, so no suffix is mistyped', async () => {
@@ -84,7 +80,7 @@ async function filesMissedBy(steps: readonly Step[]): Promise<readonly string[]>
 }
 
 /** Returns the files of which a step runs all tests. */
-async function filesOf({ command, env }: Step): Promise<string[]> {
+async function filesOf({ command }: Step): Promise<string[]> {
   if (command[1] !== 'vitest') return [];
   const { filter, options } = parseCLI(command.slice(1));
   if (options.tagsFilter ?? options.testNamePattern ?? options.shard) return [];
@@ -92,11 +88,9 @@ async function filesOf({ command, env }: Step): Promise<string[]> {
   const vitest = instances.get(config) ?? (await createVitest('test', { config, watch: false }));
   instances.set(config, vitest);
   const projects = [options.project ?? []].flat();
-  const leftOut = env?.TEST_LEAVE_OUT?.split(',') ?? [];
   return (await vitest.globTestSpecifications(filter))
     .filter(({ project }) => projects.length === 0 || projects.includes(project.name))
-    .map(({ moduleId }) => relative('.', moduleId))
-    .filter((path) => !leftOut.includes(path));
+    .map(({ moduleId }) => relative('.', moduleId));
 }
 
 /** Also finds names that no configuration selects, such as `a.spec.ts` and `a-test.ts`. */

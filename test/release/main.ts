@@ -2,7 +2,7 @@ import { runProgram } from '../harness/program.ts';
 import { parseOptions, usage } from './options.ts';
 import { runStages } from './run.ts';
 
-/* `npm run test:nightly` runs every check. A release needs all of them to pass. */
+/* `test:release` runs the fixed stages, `test:search` the searches, and `test:nightly` both. */
 
 await runProgram({
   name: 'test:nightly',

@@ -15,10 +15,10 @@ const listOf = (some: readonly Stage[]): string =>
   some.map(({ name, summary }) => `  ${name.padEnd(15)}${summary}`).join('\n');
 
 export const usage = `usage: npm run test:nightly -- [stage ...] [options]
-Without a stage, all stages run.
-The gate (--gate) has fixed seeds and versions:
+Runs the named stages in turn, or else all of them.
+npm run test:release (--gate) runs the stages with fixed seeds and versions:
 ${listOf(gate)}
-The searches (--search) can fail on a commit that has passed before:
+npm run test:search (--search) runs those that can fail on a commit that has passed before:
 ${listOf(searches)}
 Options:
   --minutes M    scales the searches, except timing; some have a minimum length (1)
@@ -42,15 +42,11 @@ export function parseOptions(args: readonly string[]): ReleaseOptions {
   if (!(minutes > 0 && Number.isFinite(minutes))) {
     throw new RangeError('--minutes must be a positive number');
   }
-  if ((values.gate || values.search) && positionals.length > 0) {
-    throw new RangeError('--gate and --search choose the stages, so no stage can be named');
-  }
   const flagged = [...(values.gate ? gate : []), ...(values.search ? searches : [])];
   const unnamed = flagged.length > 0 ? flagged : stages;
   const chosen = positionals.length === 0 ? unnamed : positionals.map(getStage);
   const excluded = parseExclusions(process.env.TEST_EXCLUDE);
-  const repeatedFiles = chosen.flatMap(({ repeats }) => repeats?.() ?? []);
-  return { stages: chosen, minutes, nodeFolders: values.node, repeatedFiles, excluded };
+  return { stages: chosen, minutes, nodeFolders: values.node, excluded };
 }
 
 function getStage(name: string): Stage {

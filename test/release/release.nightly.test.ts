@@ -2,6 +2,7 @@ import { mkdtempSync, readFileSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { afterEach, describe, expect, onTestFinished, test, vi } from 'vitest';
+import { parse } from 'yaml';
 import { parseOptions } from './options.ts';
 import { runStages } from './run.ts';
 import { findTimedTests, majorOf, nodeVersions, type Stage, stages } from './stages.ts';
@@ -18,7 +19,7 @@ test('all stages run, unless some are named', () => {
   expect([...gate, ...namesOf('--search')]).toEqual(namesOf());
   expect(namesOf('sim', 'node')).toEqual(['sim', 'node']);
   expect(() => parseOptions(['smi'])).toThrow("there is no stage 'smi'");
-  expect(() => parseOptions(['sim', '--search'])).toThrow('--search');
+  expect(namesOf('--gate', 'slow')).toEqual(['slow']);
   expect(() => parseOptions(['--minutes', 'soon'])).toThrow('--minutes');
 });
 
@@ -30,18 +31,13 @@ test('the steps of the gate differ from each other, and do not depend on --minut
   expect(commandsOf('--minutes', '30')).toEqual([...new Set(commandsOf())]);
 });
 
-test("the workflows run on the Dockerfile's version of Node.js, and one job on 20", () => {
+test("the workflows that run the budget pin Node.js, in the Dockerfile's major version", () => {
   const read = (path: string) => readFileSync(path, 'utf8');
-  const inImage = Number(/node:(\d+)/.exec(read('deploy/Dockerfile'))?.[1]);
-  const versionsIn = (workflow: string) =>
-    [...read(`.github/workflows/${workflow}.yml`).matchAll(/node(?::|-version: )(\d+)/g)].map(
-      ([, version]) => Number(version),
-    );
-  for (const workflow of ['commit', 'nightly', 'release']) {
-    expect(new Set(versionsIn(workflow))).toEqual(new Set([inImage]));
-  }
-  expect(read('.github/workflows/commit.yml')).toContain(`node: [20, ${inImage}, current]`);
-  expect(nodeVersions.map(majorOf)).toEqual(expect.arrayContaining([20, inImage]));
+  const jobsOf = (name: string) => parse(read(`.github/workflows/${name}.yml`)).jobs;
+  const major = Number(/node:(\d+)/.exec(read('deploy/Dockerfile'))?.[1]);
+  const pinned = nodeVersions.find((version) => majorOf(version) === major);
+  expect(jobsOf('stage').stage.container.image).toBe(`node:${pinned}-bookworm`);
+  expect(jobsOf('commit').linux.strategy.matrix.node).toEqual([nodeVersions[0], pinned, 'current']);
 });
 
 test('the stage timing finds the tests that bound real durations', () => {
@@ -61,7 +57,7 @@ describe('a run', () => {
 
   function stage(given: Partial<Stage>, ...commands: (readonly string[])[]): Stage {
     const steps = () => commands.map((command) => ({ command }));
-    return { name: 'a', summary: '', isGate: true, pace: 'alone', steps, ...given };
+    return { name: 'a', summary: '', isGate: true, steps, ...given };
   }
 
   async function run(...some: readonly Stage[]) {
@@ -71,11 +67,9 @@ describe('a run', () => {
     return { hasPassed, summary: lines.slice(lines.indexOf('') + 1, -1) };
   }
 
-  test.for(['alone', 'busy', 'waits', 'computes'] as const)(
-    'continues after a step that fails or cannot start, and names these steps (%s)',
-    async (pace) => {
+  test('continues after a step that fails or cannot start, and names these steps', async () => {
       vi.stubEnv('TEST_EXCLUDE', '');
-      expect(await run(stage({ pace }, ['false'], ['true'], ['no-such-program']))).toEqual({
+      expect(await run(stage({}, ['false'], ['true'], ['no-such-program']))).toEqual({
         hasPassed: false,
         summary: [
           expect.stringMatching(/^a: FAILED in \d+ s$/),
@@ -83,8 +77,7 @@ describe('a run', () => {
           '  failed: no-such-program',
         ],
       });
-    },
-  );
+  });
 
   test('repeats the excluded suites in its summary, and rejects an unknown one', async () => {
     vi.stubEnv('TEST_EXCLUDE', 'dotnet');
@@ -94,19 +87,16 @@ describe('a run', () => {
     expect(() => parseOptions([])).toThrow('dotnot');
   });
 
-  test('computes while it waits, but not while a stage needs the machine', async () => {
+  test('starts a stage when the one before it has ended, and prints the time of each', async () => {
     const folder = mkdtempSync(join(tmpdir(), 'fencepost-stages-'));
     onTestFinished(() => rmSync(folder, { recursive: true }));
     const shell = (script: string) => ['sh', '-ec', `cd '${folder}'; ${script}`];
-    const meet = (own: string, other: string) =>
-      shell(`test -e alone; touch ${own}; until test -e ${other}; do sleep 0.05; done`);
-    const { hasPassed } = await run(
-      stage({ pace: 'computes' }, meet('computes', 'waits')),
-      stage({ pace: 'waits' }, meet('waits', 'busy')),
-      stage({ pace: 'busy' }, meet('busy', 'computes')),
-      stage({ pace: 'alone' }, shell('touch alone')),
+    const { summary } = await run(
+      stage({ name: 'first' }, shell('sleep 1; touch ended')),
+      stage({ name: 'second' }, shell('test -e ended')),
     );
-    expect(hasPassed).toBe(true);
+    expect(summary[0]).toMatch(/^first: passed in [1-9]\d* s$/);
+    expect(summary[1]).toMatch(/^second: passed in \d+ s$/);
   });
 
   test('passes the variables that change the tests to searches, but not to the gate', async () => {

@@ -1,5 +1,4 @@
 import { spawn } from 'node:child_process';
-import { resolve as resolvePath } from 'node:path';
 import type { ReleaseOptions } from './options.ts';
 import type { Stage, Step } from './stages.ts';
 
@@ -11,24 +10,11 @@ interface StageResult {
   readonly seconds: number;
 }
 
-/**
- * Runs every step of the stages, even after a failure. Returns whether all of them passed.
- *
- * The stages that need the machine run first, one at a time. Then one stage of each other pace
- * runs at a time.
- */
+/** Runs the steps of the stages in turn, even after a failure. Returns whether all have passed. */
 export async function runStages(options: ReleaseOptions, print: Print): Promise<boolean> {
   const startMs = performance.now();
-  const runAll = async (pace: Stage['pace']): Promise<readonly StageResult[]> => {
-    const results: StageResult[] = [];
-    for (const stage of options.stages.filter((each) => each.pace === pace)) {
-      results.push(await runStage(stage, options, print));
-    }
-    return results;
-  };
-  const alone = await runAll('alone');
-  const together = await Promise.all([runAll('busy'), runAll('waits'), runAll('computes')]);
-  const results = [...alone, ...together.flat()];
+  const results: StageResult[] = [];
+  for (const stage of options.stages) results.push(await runStage(stage, options, print));
   print('');
   for (const result of results) for (const line of describe(result)) print(line);
   for (const name of options.excluded) print(`NOT TESTED, because TEST_EXCLUDE names it: ${name}`);
@@ -45,29 +31,20 @@ async function runStage(stage: Stage, options: ReleaseOptions, print: Print): Pr
   return { stage, failed, seconds: secondsSince(startMs) };
 }
 
-/** A stage that computes has the lowest priority, and prints a step's output in one piece. */
-function runStep({ name, isGate, pace }: Stage, step: Step, print: Print): Promise<boolean> {
-  const isBackground = pace === 'computes';
-  const [file = '', ...args] = [...(isBackground ? ['nice', '-n', '19'] : []), ...step.command];
-  const heading = `\n== ${name}: ${step.command.join(' ')}`;
-  if (!isBackground) print(heading);
+function runStep({ name, isGate }: Stage, step: Step, print: Print): Promise<boolean> {
+  const [file = '', ...args] = step.command;
+  print(`\n== ${name}: ${step.command.join(' ')}`);
   const env = {
     ...(isGate ? gateEnvironment() : process.env),
     // With `CI`, a test fails if something that it needs is missing, instead of being skipped.
     CI: 'true',
-    // The stages start thousands of processes, and the cache saves a quarter of each start.
-    ...(!isBackground && { NODE_COMPILE_CACHE: resolvePath('node_modules/.cache/compiled') }),
     ...step.env,
   };
-  const output = isBackground ? 'pipe' : 'inherit';
   const startMs = performance.now();
-  const child = spawn(file, args, { stdio: ['ignore', output, output], env });
-  const chunks: Buffer[] = [];
-  for (const stream of [child.stdout, child.stderr]) stream?.on('data', (it) => chunks.push(it));
+  const child = spawn(file, args, { stdio: ['ignore', 'inherit', 'inherit'], env });
   child.on('error', (error) => print(`cannot start ${file}: ${error.message}`));
   return new Promise((resolve) => {
     child.on('close', (code) => {
-      if (isBackground) print(`${heading}\n${Buffer.concat(chunks)}`);
       print(`== ${name}: the step ${verdictOf(code === 0)} in ${secondsSince(startMs)} s`);
       resolve(code === 0);
     });

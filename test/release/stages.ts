@@ -18,16 +18,7 @@ export interface Stage {
    * other stages are searches: they may fail on a commit that has passed before.
    */
   readonly isGate: boolean;
-  /**
-   * - `alone`: the stage measures real time, so no other stage runs.
-   * - `busy`: the stage runs two test files at a time, which keep the cores fairly busy.
-   * - `waits`: the stage does one thing at a time, and often waits, so a busy stage runs too.
-   * - `computes`: the stage doesn't depend on real time, so it can use the idle time.
-   */
-  readonly pace: 'alone' | 'busy' | 'waits' | 'computes';
   readonly steps: (options: StageOptions) => readonly Step[];
-  /** The test files of the gate that this stage runs too, with more checks. */
-  readonly repeats?: () => readonly string[];
 }
 
 export interface StageOptions {
@@ -35,14 +26,15 @@ export interface StageOptions {
   readonly minutes: number;
   /** Folders with a `node` program. If there are none, the stage `node` installs its own. */
   readonly nodeFolders: readonly string[];
-  /** The files that other stages of this call repeat. The gate leaves them out. */
-  readonly repeatedFiles: readonly string[];
 }
 
 const vitest = ['npx', 'vitest', 'run'];
 const compatConfig = '--config=compat/vitest.config.ts';
 /** All projects but `release`. Without a filter, the tests with the tag `nightly` run too. */
 const projects = ['quick', 'commit', 'nightly'].map((name) => `--project=${name}`);
+
+/** The tests start thousands of processes, and the cache saves a quarter of each start. */
+const compileCache = { NODE_COMPILE_CACHE: resolve('node_modules/.cache/compiled') };
 
 /** The variables of the stage `seeds`. */
 const thorough = (minutes: number): Readonly<Record<string, string>> => ({
@@ -80,18 +72,16 @@ const seedsPerMinute = 4;
 const gate: readonly Omit<Stage, 'isGate'>[] = [
   {
     name: 'tests',
-    summary: 'the checks, and all tests of every commit and of the night, including the alerts',
-    pace: 'busy',
-    steps: (options) => [
+    summary: 'the checks, and all quick, commit and nightly tests in the folder test',
+    steps: () => [
       { command: ['npm', 'run', 'check'] },
       // The stage `compat` runs the tests of the other folder, under more faults.
-      ...projects.map((project) => testOnce(options, project, 'test/')),
+      ...projects.map((project) => runTests(project, 'test/')),
     ],
   },
   {
     name: 'node',
     summary: 'tests with processes on the other Node.js versions; quick tests on the first',
-    pace: 'busy',
     steps: ({ nodeFolders }) =>
       nodeFolders.length > 0
         ? nodeFolders.flatMap((folder, at) => testOnNode(folder, at === 0))
@@ -100,27 +90,21 @@ const gate: readonly Omit<Stage, 'isGate'>[] = [
   {
     name: 'slow',
     summary: 'the files named *.release.test.ts',
-    pace: 'waits',
-    steps: (options) => [testOnce(options, '--project=release')],
+    steps: () => [runTests('--project=release')],
   },
-  // `slow` starts with the first busy stage, and its installations would make the libraries time
-  // out. So this stage comes late.
   {
     name: 'compat',
     summary: 'all client libraries under all faults',
-    pace: 'busy',
-    steps: (options) => [testOnce(options, compatConfig)],
+    steps: () => [runTests(compatConfig)],
   },
   {
     name: 'budget',
     summary: 'the cost of a lock, compared with the stored figures',
-    pace: 'computes',
     steps: () => [program('budget')],
   },
   {
     name: 'fixed-sim',
     summary: 'the simulator on fixed seeds with every kind of fault, client and sick part',
-    pace: 'computes',
     steps: () =>
       [[], ['--partial']].map((flags) =>
         program('sim', '--cover', '--seed=1', '--jobs=2', ...flags),
@@ -129,7 +113,6 @@ const gate: readonly Omit<Stage, 'isGate'>[] = [
   {
     name: 'mutants',
     summary: 'every class of known bugs, and every broken rule',
-    pace: 'computes',
     steps: () => [program('mutants'), program('mutants', '--rules')],
   },
 ];
@@ -138,16 +121,13 @@ const searches: readonly Omit<Stage, 'isGate'>[] = [
   {
     name: 'seeds',
     summary: 'the random tests of the stage tests, on new seeds',
-    pace: 'busy',
     steps: ({ minutes }) => [
       { command: [...vitest, ...projects, ...findRandomTests()], env: thorough(minutes) },
     ],
-    repeats: findRandomTests,
   },
   {
     name: 'timing',
     summary: 'upper bounds on real durations',
-    pace: 'alone',
     steps: () => [
       {
         command: [...vitest, '--no-file-parallelism', ...findTimedTests()],
@@ -158,12 +138,10 @@ const searches: readonly Omit<Stage, 'isGate'>[] = [
         env: { FENCEPOST_REAL_TIME: '1' },
       },
     ],
-    repeats: () => [...findTimedTests(), ...timedClients],
   },
   {
     name: 'chaos',
     summary: 'faults in three and five real nodes, then each kind of hostile client',
-    pace: 'alone',
     steps: ({ minutes }) => [
       program('chaos', '--nodes=3', `--minutes=${Math.max(1, minutes / 2)}`),
       // However short the search is, every fault occurs once.
@@ -174,7 +152,6 @@ const searches: readonly Omit<Stage, 'isGate'>[] = [
   {
     name: 'porcupine',
     summary: 'histories of real nodes under faults, checked by Porcupine; needs Go',
-    pace: 'waits',
     steps: ({ minutes }) =>
       [3, 5].map((count) =>
         program(
@@ -188,19 +165,16 @@ const searches: readonly Omit<Stage, 'isGate'>[] = [
   {
     name: 'operator',
     summary: 'a careless operator with backups, copies and moves, on new seeds',
-    pace: 'waits',
     steps: ({ minutes }) => [program('operator', `--seconds=${Math.ceil(minutes * 20)}`)],
   },
   {
     name: 'soak',
     summary: 'a steady load, under which memory, open files and disk use must stay flat',
-    pace: 'waits',
     steps: ({ minutes }) => [program('chaos', '--soak', `--minutes=${Math.max(5, 2 * minutes)}`)],
   },
   {
     name: 'sim',
     summary: 'the simulator on new seeds, also with Redlock clients and with sick parts',
-    pace: 'computes',
     steps: ({ minutes }) =>
       [[], ['--redlock'], ['--partial']].map((flags) =>
         program(
@@ -214,12 +188,10 @@ const searches: readonly Omit<Stage, 'isGate'>[] = [
   {
     name: 'fuzz',
     summary: 'changed inputs for the parsers of requests, scripts, settings and backups',
-    pace: 'computes',
     steps: ({ minutes }) => [program('fuzz', '--seconds', `${Math.ceil(minutes * 15)}`)],
   },
 ];
 
-/** `runStages` takes the stages of one pace in this order. */
 export const stages: readonly Stage[] = [
   ...gate.map((stage) => ({ ...stage, isGate: true })),
   ...searches.map((stage) => ({ ...stage, isGate: false })),
@@ -229,9 +201,8 @@ function program(name: string, ...args: readonly string[]): Step {
   return { command: ['node', `test/dist/test/${name}/main.js`, ...args] };
 }
 
-/** Vitest's `--exclude` doesn't reach projects, so the configurations read `leftOutFiles`. */
-function testOnce({ repeatedFiles }: StageOptions, ...args: readonly string[]): Step {
-  return { command: [...vitest, ...args], env: { TEST_LEAVE_OUT: repeatedFiles.join(',') } };
+function runTests(...args: readonly string[]): Step {
+  return { command: [...vitest, ...args], env: compileCache };
 }
 
 /** Returns the test files that load `test/harness/real-time.ts`, also through another module. */
@@ -261,7 +232,7 @@ function testOnPinnedNode(version: string, isFirst: boolean): readonly Step[] {
 function testOnNode(folder: string, isFirst: boolean): readonly Step[] {
   // The full path makes the step fail if the folder has no Node.js.
   const run = [resolve(folder, 'node'), 'node_modules/vitest/vitest.mjs', 'run'];
-  const env = { PATH: `${resolve(folder)}${delimiter}${process.env.PATH}` };
+  const env = { ...compileCache, PATH: `${resolve(folder)}${delimiter}${process.env.PATH}` };
   return [
     ...(isFirst ? [{ command: [...run, '--project=quick'], env }] : []),
     { command: [...run, '--project=commit', '--project=nightly', ...processSample], env },

@@ -117,9 +117,7 @@ describe.runIf(process.platform === 'linux')('a server with 256 descriptors', ()
     expect(http.process.output).toContain('the limit of open files allows no more clients');
   });
 
-  test('keeps HTTP waiters from taking the connections of holders and probes', {
-    tags: 'nightly',
-  }, async () => {
+  test('keeps HTTP waiters from taking the connections of holders and probes', async () => {
     const { http, client, pid } = await startLimited();
     const holder = { owner: 'holder', ttlMs: 600_000 };
     expect((await http.ask('PUT', '/v1/locks/a', { body: holder })).status).toBe(201);
@@ -144,9 +142,7 @@ describe.runIf(process.platform === 'linux')('a server with 256 descriptors', ()
     await expectRoomForStore(client, pid);
   });
 
-  test('counts TLS connections from before their handshake until they close', {
-    tags: 'nightly',
-  }, async () => {
+  test('counts TLS connections from before their handshake until they close', async () => {
     const authority = new TestAuthority();
     onTestFinished(() => authority.remove());
     const { cert, key } = authority.issue('server');

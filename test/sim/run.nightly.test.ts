@@ -13,10 +13,7 @@ const seed = seedOf(8);
 const runsMsMax = 300_000;
 
 describe('runSeed', () => {
-  test('returns the same hash for the same seed', {
-    tags: 'nightly',
-    timeout: runsMsMax,
-  }, async () => {
+  test('returns the same hash for the same seed', { timeout: runsMsMax }, async () => {
     const options = { seed: seed + 4, nodeCount: 3 };
     const first = await runSeed({ ...options, trace: undefined });
     const other = await runSeed({ seed: seed + 1, nodeCount: 1, trace: undefined });
@@ -50,10 +47,7 @@ test('a run ends at untilMs, with the events of a whole run up to then', async (
   expect(long.slice(0, short.length)).toEqual(short);
 });
 
-test('careless clients cause findings, and a seed with scripts repeats within one process', {
-  tags: 'nightly',
-  timeout: runsMsMax,
-}, async () => {
+test('careless clients cause findings, and a seed with scripts repeats within one process', { timeout: runsMsMax }, async () => {
   const options = { seed, nodeCount: 1, isCareless: true, trace: undefined };
   const drawn = drawProfile(new Prng(seed), options);
   const knobs = { ...drawn.knobs, stepsPerClockRead: 1 };

@@ -4,7 +4,6 @@ import { expect, onTestFinished, test } from 'vitest';
 import { NodeGroup } from '../harness/node-group.ts';
 import { runFencepost } from '../harness/run-command.ts';
 
-const nightly = { tags: 'nightly' };
 
 async function startGroup(nodeCount = 3): Promise<NodeGroup> {
   const group = await NodeGroup.start({ nodeCount, partitionCount: 1 });
@@ -82,7 +81,7 @@ test('folders that are copied to new disks start, one at a time or all at once',
   expect(await lock(group, 1, 'next')).toBeGreaterThan(2 ** 40);
 });
 
-test('two copies wait for the third node, and then follow it', nightly, async () => {
+test('two copies wait for the third node, and then follow it', async () => {
   const group = await outliveCopies('cp');
   for (const id of [1, 2]) group.launch(id);
   await expectWait(group, 1, 'waits for the others');
@@ -93,7 +92,7 @@ test('two copies wait for the third node, and then follow it', nightly, async ()
   expect(await lock(group, 1, 'later-19', 'bob')).toBeNull();
 });
 
-test('a later node refuses a leader that moved copies have elected', nightly, async () => {
+test('a later node refuses a leader that moved copies have elected', async () => {
   const group = await outliveCopies('snapshot');
   for (const id of [1, 2, 3]) await group.addPlace(id);
   await start(group, [1, 2]);
@@ -120,7 +119,7 @@ async function change(group: NodeGroup, action: 'add' | 'promote', id: number): 
   await group.untilServing(id);
 }
 
-test('an only voter that is behind its learner grants nothing', nightly, async () => {
+test('an only voter that is behind its learner grants nothing', async () => {
   const group = await foundAlone();
   await change(group, 'add', 2);
   const { folder } = group.place(1);
@@ -135,7 +134,7 @@ test('an only voter that is behind its learner grants nothing', nightly, async (
   await expectRefusal(group, 1, 'another node has later entries');
 });
 
-test('an early snapshot of a lone founder waits for the nodes in --peers', nightly, async () => {
+test('an early snapshot of a lone founder waits for the nodes in --peers', async () => {
   const group = await foundAlone();
   await save(group, [1]);
   // The nodes that are about to be added accept it.

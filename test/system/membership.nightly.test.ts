@@ -47,9 +47,7 @@ test('adding, promoting and removing a node under load causes no errors', async 
   });
 });
 
-test('a removed node exits, and can join again with a new data folder', {
-  tags: 'nightly',
-}, async () => {
+test('a removed node exits, and can join again with a new data folder', async () => {
   const { port, peerPort, folder } = group.place(4);
   const ended = await group.runUntilExit({ port, folder });
   expect(ended.stderr).toMatch(/ info +node 4 was removed from the cluster/);
@@ -76,10 +74,7 @@ test('a removed node exits, and can join again with a new data folder', {
   });
 });
 
-test('a node is removed only when a majority of the remaining nodes is reachable', {
-  tags: 'nightly',
-  timeout: 180_000,
-}, async () => {
+test('a node is removed only when a majority of the remaining nodes is reachable', { timeout: 180_000 }, async () => {
   await group.end(3, 'SIGKILL');
   const removal = operate(1, 'remove', '2');
   const all = Array.from({ length: group.partitionCount + 1 }, (_, id) => id);
@@ -102,9 +97,7 @@ test('a node is removed only when a majority of the remaining nodes is reachable
   await operate(1, 'promote', '2');
 });
 
-test('SIGTERM of a leader causes no errors for clients of other nodes', {
-  tags: 'nightly',
-}, async () => {
+test('SIGTERM of a leader causes no errors for clients of other nodes', async () => {
   await undisturbed(group, [1, 2], async () => {
     await operate(1, 'transfer', 'all', '3');
     const server = await group.end(3, 'SIGTERM');

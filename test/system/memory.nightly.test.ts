@@ -70,9 +70,7 @@ test('when memory is full, every node rejects new values but still grants locks'
   }
 }, 180_000);
 
-test('a node that lost its data can recover it from its peers even if memory is full', {
-  tags: 'nightly',
-}, async () => {
+test('a node that lost its data can recover it from its peers even if memory is full', async () => {
   const count = await ask(1, 'DBSIZE');
   await group.end(3, 'SIGKILL');
   await rm(group.place(3).folder, { recursive: true });
@@ -85,9 +83,7 @@ test('a node that lost its data can recover it from its peers even if memory is 
   expect((await group.runClusterCommand(1, 'promote', '3')).code).toBe(0);
 });
 
-test('the smallest memory limit of all nodes applies, even while that node is down', {
-  tags: 'nightly',
-}, async () => {
+test('the smallest memory limit of all nodes applies, even while that node is down', async () => {
   const smaller = 5 * megabyte;
   const applies = (id: number) =>
     eventually(`node ${id} applies the smallest limit`, 20_000, async () =>

@@ -21,7 +21,7 @@ test.for([
 test.for([
   { connectionCount: 500, requestCount: 1, throttleCount: 60 },
   { connectionCount: 20, requestCount: 500, throttleCount: 60 },
-])('nor does one that resumes with little CPU time: %o', { tags: 'nightly' }, expectNoLocks);
+])('nor does one that resumes with little CPU time: %o', expectNoLocks);
 
 interface Load {
   readonly connectionCount: number;

@@ -25,7 +25,7 @@ const follower = 1;
 const freezeMs = 1_500;
 
 describe('clients that wait on shared keys get no error and lose no permit', () => {
-  test('if the leader is killed', { tags: 'nightly' }, async () => {
+  test('if the leader is killed', async () => {
     await expectNoHarm([1, 2], async (load) => {
       await group.inject('killed', leader);
       await load.progress();
@@ -33,7 +33,7 @@ describe('clients that wait on shared keys get no error and lose no permit', () 
     });
   });
 
-  test('if the leader freezes', { tags: 'nightly' }, async () => {
+  test('if the leader freezes', async () => {
     await expectNoHarm([1, 2], freezeLeader);
   });
 
@@ -59,7 +59,6 @@ describe('clients that wait on shared keys get no error and lose no permit', () 
     { stopMs: 900, runMs: 100 },
   ])(
     'if a follower runs for $runMs ms after each $stopMs ms',
-    { tags: 'nightly' },
     throttleFollower,
   );
 });

@@ -47,7 +47,7 @@ test('a stalled disk stops no command, and its node leads nothing until it recov
   await expect.poll(() => group.leaders(), { timeout: 60_000 }).toContain(1);
 });
 
-test('nodes whose disks are all slow elect a new leader', { tags: 'nightly' }, async () => {
+test('nodes whose disks are all slow elect a new leader', async () => {
   const [, leader = 0] = await group.leaders();
   for (const id of group.running) delay(id, 1_200);
   await group.end(leader, 'SIGKILL');

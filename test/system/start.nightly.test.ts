@@ -73,7 +73,7 @@ test('a killed node rejoins the cluster after a restart', async () => {
   expect(mode & 0o777).toBe(0o600);
 });
 
-describe("node 3 doesn't start with", { tags: 'nightly' }, () => {
+describe("node 3 doesn't start with", () => {
   beforeAll(async () => {
     await group.end(3, 'SIGTERM');
     await group.leaders();
@@ -128,7 +128,7 @@ describe("node 3 doesn't start with", { tags: 'nightly' }, () => {
   });
 });
 
-describe("the ID of a running node can't be used by", { tags: 'nightly' }, () => {
+describe("the ID of a running node can't be used by", () => {
   test('a second node with an empty folder', async () => {
     await undisturbed(group, [1, 2, 3], async () => {
       const { port } = await group.addPlace(9);
@@ -175,7 +175,7 @@ test('a secret is required unless the peer port listens on loopback', async () =
   expectRefusal(ended, /secret/, exitCodes.usage);
 });
 
-test('with one partition, leadership stays where it is', { tags: 'nightly' }, async () => {
+test('with one partition, leadership stays where it is', async () => {
   const small = await NodeGroup.start({ partitionCount: 1 });
   try {
     let [, leader] = await small.leaders();

@@ -44,9 +44,7 @@ test("scripts obey the rules of the client's user, whichever node leads", async 
   alice.close();
 });
 
-test('a deleted user is disconnected from all nodes, and from a node that was down', {
-  tags: 'nightly',
-}, async () => {
+test('a deleted user is disconnected from all nodes, and from a node that was down', async () => {
   const [one, two] = [await logIn(1, '1'), await logIn(2, '1')];
   await group.end(3, 'SIGKILL');
   expect(await group.ask(1, 'ACL', 'DELUSER', 'alice')).toBe(1);
@@ -57,9 +55,7 @@ test('a deleted user is disconnected from all nodes, and from a node that was do
   expect(await group.ask(3, 'AUTH', 'alice', '1')).toBeInstanceOf(Error);
 });
 
-test('a node that starts without a majority refuses clients without a password', {
-  tags: 'nightly',
-}, async () => {
+test('a node that starts without a majority refuses clients without a password', async () => {
   expect(await group.ask(1, 'ACL', 'SETUSER', 'default', '>secret')).toBe('OK');
   for (const id of [1, 2, 3]) await group.end(id, 'SIGKILL');
   // Alone, node 3 can't know which users are committed.
@@ -72,9 +68,7 @@ test('a node that starts without a majority refuses clients without a password',
   await expect(group.ask(3, 'AUTH', 'bob', '1')).rejects.toMatchObject({ kind: 'ended' });
 });
 
-test('a node that restarts without a majority has the latest users in its log', {
-  tags: 'nightly',
-}, async () => {
+test('a node that restarts without a majority has the latest users in its log', async () => {
   const own = await NodeGroup.start();
   onTestFinished(() => own.stop());
   const rules = Array.from({ length: 300 }, (_, at) => `~prefix:${at}`);

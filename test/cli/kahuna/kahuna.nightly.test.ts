@@ -106,7 +106,6 @@ test.for([
 
 test.for(['', '--owner fixed'])(
   "a script whose lease has expired doesn't release that of the next run (%s)",
-  { tags: 'nightly' },
   async (flags) => {
     const first = await startScript(flags);
     await expire();
@@ -118,7 +117,7 @@ test.for(['', '--owner fixed'])(
   },
 );
 
-test("a script that didn't get the lock doesn't release it", { tags: 'nightly' }, async () => {
+test("a script that didn't get the lock doesn't release it", async () => {
   await run('--lock job');
   await expire();
   const [holder, loser] = [await startScript(), await startScript()];
@@ -133,7 +132,7 @@ test("a script that didn't get the lock doesn't release it", { tags: 'nightly' }
   expect(await ownerOfJob()).toBe(next.owner);
 });
 
-test('--unlock asks for --owner if one script has locked twice', { tags: 'nightly' }, async () => {
+test('--unlock asks for --owner if one script has locked twice', async () => {
   await run('--lock job');
   await expire();
   await run('--lock job --expires 600000');
@@ -153,9 +152,7 @@ test("--unlock doesn't trust a folder that others can write to", async () => {
 
 const lockJob = '--lock job --expires 600000';
 
-test("a refused job doesn't release the lock of a job whose shell has exited", {
-  tags: 'nightly',
-}, async () => {
+test("a refused job doesn't release the lock of a job whose shell has exited", async () => {
   expect([await runStep(lockJob), await runStep(lockJob)]).toEqual([0, 75]);
   const owner = await ownerOfJob();
   expect(await runStep('--unlock job')).toBe(64);
@@ -165,9 +162,7 @@ test("a refused job doesn't release the lock of a job whose shell has exited", {
   expect([await runStep(lockJob), await runStep('--unlock job')]).toEqual([0, 0]);
 });
 
-test('--unlock asks for --owner if the holder and a refused caller have one parent', {
-  tags: 'nightly',
-}, async () => {
+test('--unlock asks for --owner if the holder and a refused caller have one parent', async () => {
   await run(lockJob);
   expect(await run(lockJob)).toMatchObject({ code: 75, stdout: 'f0 not acquired\n' });
   expect((await run('--unlock job')).stderr).toMatch(/add --owner.*whose --lock failed/);
@@ -178,7 +173,6 @@ test.for([
   ['separate shells', runStep],
 ] as const)(
   "a second --unlock doesn't release a later lease: %s",
-  { tags: 'nightly' },
   async ([, step]) => {
     await step(lockJob);
     await expire();
@@ -189,9 +183,7 @@ test.for([
   },
 );
 
-test('a script, and steps in separate shells, can lock and unlock repeatedly', {
-  tags: 'nightly',
-}, async () => {
+test('a script, and steps in separate shells, can lock and unlock repeatedly', async () => {
   const round = `[ -n "$(f ${lockJob} | cat)" ] && f --unlock job`;
   expect(await runShell(`${round} && ${round}`)).toBe(0);
   for (const line of [lockJob, '--unlock job', lockJob, '--unlock job']) {

@@ -155,9 +155,7 @@ test('a name whose bytes may have been lost is refused', async () => {
   expect([code, stderr]).toEqual([64, expect.stringContaining('use --quoted-input')]);
 });
 
-test('force releases a lock with the most holders that it can have', {
-  tags: 'nightly',
-}, async () => {
+test('force releases a lock with the most holders that it can have', async () => {
   const owners = Array.from({ length: limits.holderCountMax }, (_, at) =>
     Buffer.of(255, at >> 8, at),
   );

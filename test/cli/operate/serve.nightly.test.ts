@@ -61,7 +61,7 @@ afterAll(async () => {
   await rm(folder, { recursive: true, force: true });
 });
 
-describe('`serve` prints one line and exits for', { tags: 'nightly' }, () => {
+describe('`serve` prints one line and exits for', () => {
   async function refusal(...args: string[]): Promise<string> {
     return await refusalWithCode(1, args);
   }
@@ -163,9 +163,7 @@ describe('`serve` prints one line and exits for', { tags: 'nightly' }, () => {
 });
 
 describe('a running server', () => {
-  test('logs its address, data folder and start time in one line', {
-    tags: 'nightly',
-  }, async () => {
+  test('logs its address, data folder and start time in one line', async () => {
     const dataFolder = join(folder, 'ready');
     const first = await start({ dataFolder });
     await runScript(first.port, ['SET a me PX 60000', 'SET b me PX 60000', 'SET c me']);
@@ -186,7 +184,7 @@ describe('a running server', () => {
     expect(server.output).toContain('stopped');
   });
 
-  test('ignores SIGHUP, which is sent when the terminal closes', { tags: 'nightly' }, async () => {
+  test('ignores SIGHUP, which is sent when the terminal closes', async () => {
     const server = await start();
     server.signal('SIGHUP');
     await eventually('the signal is logged', 20_000, () =>
@@ -195,9 +193,7 @@ describe('a running server', () => {
     expect(await runScript(server.port, ['PING'])).toBe('+PONG\r\n');
   });
 
-  test('reads --config, and CONFIG REWRITE keeps changes for the next start', {
-    tags: 'nightly',
-  }, async () => {
+  test('reads --config, and CONFIG REWRITE keeps changes for the next start', async () => {
     const file = join(folder, 'server.conf');
     await writeFile(file, 'maxclients 20\n');
     const options = { args: ['--config', file] };
@@ -215,9 +211,7 @@ describe('a running server', () => {
     expect(await server.ended()).toEqual({ code: 0, signal: null });
   });
 
-  test('sends pending replies before it stops, and keeps all granted leases', {
-    tags: 'nightly',
-  }, async () => {
+  test('sends pending replies before it stops, and keeps all granted leases', async () => {
     const dataFolder = join(folder, 'answers');
     const server = await start({ dataFolder });
     const lines = Array.from({ length: 500 }, (_, at) => `SET k${at} me NX PX 60000`);
@@ -237,9 +231,7 @@ describe('a running server', () => {
     expect(left).toBeGreaterThanOrEqual(granted);
   });
 
-  test("exits immediately on a second signal, even if clients don't read", {
-    tags: 'nightly',
-  }, async () => {
+  test("exits immediately on a second signal, even if clients don't read", async () => {
     const server = await start();
     const socket = connect({ host: '127.0.0.1', port: server.port });
     socket.on('error', () => {});
@@ -265,7 +257,7 @@ describe('a running server', () => {
     expect(answers).toBe('-NOAUTH Authentication required.\r\n+OK\r\n+PONG\r\n');
   });
 
-  test('logs JSON with the log level and the node ID', { tags: 'nightly' }, async () => {
+  test('logs JSON with the log level and the node ID', async () => {
     const dataFolder = join(folder, 'json');
     const json = ['--log-format', 'json'];
     const cluster = ['--node-id', '2', '--peers', `2=127.0.0.1:${await findFreePort()}`];
@@ -280,9 +272,7 @@ describe('a running server', () => {
     }
   });
 
-  test('logs which client ran an administrative command, even in a script', {
-    tags: 'nightly',
-  }, async () => {
+  test('logs which client ran an administrative command, even in a script', async () => {
     const server = await start();
     await runScript(server.port, [
       'CLIENT SETNAME deploy',
@@ -307,7 +297,7 @@ describe('a running server', () => {
     expect(server.output).not.toContain('secret');
   });
 
-  test('listens on several addresses and picks a free port', { tags: 'nightly' }, async () => {
+  test('listens on several addresses and picks a free port', async () => {
     const server = await start({ args: ['--host', '127.0.0.1,127.0.0.2'] });
     const socket = connect({ host: '127.0.0.2', port: server.port });
     socket.write('PING\r\n');
@@ -367,7 +357,7 @@ describe('the other subcommands', () => {
     expect(() => new Script(readFileSync(fencepostCommand, 'utf8'))).not.toThrow();
   });
 
-  test('repair finds no damage in an intact folder', { tags: 'nightly' }, async () => {
+  test('repair finds no damage in an intact folder', async () => {
     const dataFolder = join(folder, 'whole');
     await (await start({ dataFolder })).stop();
     const { code, stdout } = await fencepost(['repair', '--data', dataFolder]);
@@ -382,9 +372,7 @@ test('the tokens of a new data folder start above --tokens-above', async () => {
   expect(await askOnce(server, ['KLOCK', 'lock', 'me', '1000'], 30_000)).toBeGreaterThan(5_000_000);
 });
 
-test('each error in a configuration or ACL file has its own line, without a password', {
-  tags: 'nightly',
-}, async () => {
+test('each error in a configuration or ACL file has its own line, without a password', async () => {
   const [config, acl] = [join(folder, 'errors.conf'), join(folder, 'errors.acl')];
   await writeFile(config, 'port "1\\n\\x1b2"\nno-such-setting 1\n');
   await writeFile(acl, 'user a on >open sesame\nuser b %X~key\nuser c on (+nope >sesame)\n');

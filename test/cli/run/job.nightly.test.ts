@@ -68,7 +68,7 @@ async function expectEndedAtNextGrant(job: { name: string; worker: number }): Pr
 describe.skipIf(process.platform !== 'linux').each([
   ['without a terminal', false],
   ['in a terminal', true],
-])('%s', { tags: 'nightly' }, (_name, terminal) => {
+])('%s', (_name, terminal) => {
   beforeEach(({ skip }) => skip(terminal && lacks('script')));
 
   test.each(['WORK &', 'setsid -f WORK;'])('a failed command stops %s', async (started) => {
@@ -120,7 +120,6 @@ describe.skipIf(process.platform !== 'linux')('run', () => {
 
   test.each([0, 3])(
     '--allow-daemons leaves a daemon alone after exit code %i',
-    { tags: 'nightly' },
     async (code) => {
       const script = `WORK >/dev/null 2>&1 & $READY; exit ${code}`;
       const job = await start(script, { flag: '--allow-daemons' });
@@ -131,7 +130,6 @@ describe.skipIf(process.platform !== 'linux')('run', () => {
 
   test.each(['SIGTERM', 'SIGKILL', 'KFORCE'] as const)(
     '--allow-daemons still stops all processes after %s',
-    { tags: 'nightly' },
     async (end) => {
       const job = await start('setsid -f WORK; sleep 60', { ttl: '3s', flag: '--allow-daemons' });
       if (end === 'KFORCE') {
@@ -142,17 +140,13 @@ describe.skipIf(process.platform !== 'linux')('run', () => {
     },
   );
 
-  test('leaves a service alone that is started as the reference says', {
-    tags: 'nightly',
-  }, async () => {
+  test('leaves a service alone that is started as the reference says', async () => {
     const job = await start('env -u FENCEPOST_JOB setsid -f WORK >/dev/null 2>&1; $READY');
     expect((await job.running.ended()).code).toBe(0);
     expect(isRunning(job.worker)).toBe(true);
   });
 
-  test('leaves a service without an environment alone if it closes the marker', {
-    tags: 'nightly',
-  }, async () => {
+  test('leaves a service without an environment alone if it closes the marker', async () => {
     const service = `bash -c 'env -i setsid -f "$@" {FENCEPOST_JOB_FD}<&-' bash WORK`;
     const job = await start(`${service} >/dev/null 2>&1; $READY`);
     expect((await job.running.ended()).code).toBe(0);
@@ -161,7 +155,6 @@ describe.skipIf(process.platform !== 'linux')('run', () => {
 
   test.each(['SIGKILL', 'SIGSTOP'] as const)(
     'replaces a dead guard before %s',
-    { tags: 'nightly' },
     async (signal) => {
       const job = await start('WORK; true', { ttl: '3s' });
       const findGuard = () =>
@@ -182,7 +175,7 @@ describe.skipIf(process.platform !== 'linux')('run', () => {
     },
   );
 
-  test('that is stopped has its job stopped by the guard', { tags: 'nightly' }, async () => {
+  test('that is stopped has its job stopped by the guard', async () => {
     const job = await start('WORK; true', { ttl: '3s' });
     job.signal('SIGSTOP');
     await eventually('the worker ends', msMax, () => !isRunning(job.worker) || undefined);

@@ -142,7 +142,7 @@ compareWithRedis('connection commands', cases, (askBoth) => {
     expect(own).toEqual(theirs);
   });
 
-  test('the errors before authentication are the same', { tags: 'nightly' }, async () => {
+  test('the errors before authentication are the same', async () => {
     const set = ['CONFIG SET requirepass "open sesame"'];
     const unset = ['AUTH "open sesame"', 'CONFIG SET requirepass ""'];
     expect(await askBoth(set)).toEqual(['+OK\r\n', '+OK\r\n']);

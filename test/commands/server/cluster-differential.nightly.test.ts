@@ -108,7 +108,6 @@ describe.skipIf(lacks('redis-7.0'))('compared with redis-server in cluster mode'
 
   test.for([2, 3])(
     'a node with a replica returns replies with the same structure in RESP%i',
-    { tags: 'nightly' },
     async (protocol) => {
       const [master, replica] = servers;
       const [, second] = connections;

@@ -189,7 +189,7 @@ function leaseOf({ leader }: Replicas, key: string) {
   return lease;
 }
 
-describe('with 5,000 elements', { tags: 'nightly' }, () => {
+describe('with 5,000 elements', () => {
   test.each<[string, number, (replicas: Replicas) => unknown]>([
     ['a new score', 2, (all) => all.change('z', 'zset', (set) => set.setScore('member 7', 0.5))],
     ['a removal', 4, (all) => all.change('z', 'zset', (set) => set.deleteRange(5, 8))],

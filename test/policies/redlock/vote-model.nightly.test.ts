@@ -33,9 +33,7 @@ describe('a list is as safe as separate servers, and leaves no lease', () => {
   });
 
   // Each of these needs an acquisition that arrives after the lease has ended.
-  test('except that an extension can hide that the owner had lost the lock', {
-    tags: 'nightly',
-  }, () => {
+  test('except that an extension can hide that the owner had lost the lock', () => {
     const bounds = list({ ttlsMs: [15_000, 35_000], tickCount: Infinity });
     const { violations, stateCount } = exploreList(realRule, bounds);
     expect(violations).toEqual({
