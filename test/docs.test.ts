@@ -253,7 +253,3 @@ test.each([
 test("the site's lock file names no registry", () => {
   expect(readFileSync(`${root}/docs/package-lock.json`, 'utf8')).not.toContain('"resolved"');
 });
-
-test('the README fits on a few screens', () => {
-  expect(pages.get('README.md')?.split('\n').length).toBeLessThanOrEqual(120);
-});

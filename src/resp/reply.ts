@@ -112,7 +112,10 @@ export function ownError(reason: RefusalReason, text: ByteString): ErrorReply {
   return { kind: 'error', text, reason };
 }
 
-/** Creates an error that isn't reported. `test/resp/ordinary-errors.txt` must list it. */
+/**
+ * Creates an error that isn't reported. Use it only if Redis returns the error too, if it answers a
+ * probe or an operator, or if the arguments of one of Fencepost's own commands are invalid.
+ */
 export function error(text: ByteString): ErrorReply {
   return { kind: 'error', text };
 }

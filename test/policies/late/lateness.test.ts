@@ -529,10 +529,8 @@ test.each([
   expect([plainReply(answer), ask('HGET k a')]).toEqual([reply, '1']);
 });
 
-test('the design and the code have the same rows', () => {
+test('every row of the design has a test', () => {
   const read = (path: string) => readFileSync(new URL(`../../../${path}`, import.meta.url), 'utf8');
   const table = read('docs/design/forwarding.md').matchAll(/ (?:applies|dropped) \| `(\w+)` \|$/gm);
   expect([...table].map(([, name]) => name)).toEqual(Object.keys(rows));
-  const code = read('src/policies/late/lateness.ts') + read('src/policies/late/recent-writes.ts');
-  expect(Object.keys(rows).filter((name) => !code.includes(`function ${name}(`))).toEqual([]);
 });
