@@ -127,56 +127,46 @@ describe.skipIf(targetKind !== 'fencepost' || !canCutLinks)('StackExchange.Redis
   });
 });
 
-describe.skipIf(targetKind !== 'fencepost')(
-  'with --cluster-enabled yes',
-  () => {
-    let group: NodeGroup;
+describe.skipIf(targetKind !== 'fencepost')('with --cluster-enabled yes', () => {
+  let group: NodeGroup;
 
-    beforeAll(async () => {
-      const flagsOf = (port: number) => [
-        '--redlock-port',
-        String(port),
-        '--cluster-enabled',
-        'yes',
-      ];
-      group = await NodeGroup.start({ partitionCount: 1, flagsOf });
-    });
+  beforeAll(async () => {
+    const flagsOf = (port: number) => ['--redlock-port', String(port), '--cluster-enabled', 'yes'];
+    group = await NodeGroup.start({ partitionCount: 1, flagsOf });
+  });
 
-    afterAll(() => group?.stop());
+  afterAll(() => group?.stop());
 
-    // RedLock.net and DistributedLock.Redis send these commands. In a cluster, they can't SELECT.
-    test.each(['2.2.88', '2.13.17'] as const)(
-      'a list of %s uses its databases on the Redlock ports',
-      async (version) => {
-        const handshake = handshakeOf({ version });
-        expect(await modeAt(group.portOf(1), handshake)).toBe('cluster');
-        const list = await Promise.all(group.ids.map((id) => open(group.sparePortOf(id))));
-        for (const [at, connection] of list.entries()) {
-          expect(inferredMode(handshake, await connection.sendAllRaw(handshake))).toBe(
-            'standalone',
-          );
-          expect(await connection.send('SELECT', String(at + 1))).toBe('OK');
-        }
-        const key = `redlock:${version}`;
-        const askAll = (...args: Request) => Promise.all(list.map((each) => each.send(...args)));
-        const tokenOf = async (owner: string) =>
-          findToken(await list[0]?.send('KGET', key, 'OWNER', owner, 'DATABASES', '1', '2', '3'));
-        let lastToken = 0;
-        for (const owner of [randomUUID(), randomUUID()]) {
-          const rival = randomUUID();
-          expect(await askAll('SET', key, owner, 'EX', '300', 'NX')).toEqual(['OK', 'OK', 'OK']);
-          expect(await askAll('SET', key, rival, 'EX', '300', 'NX')).toEqual([null, null, null]);
-          expect(await askAll('EVAL', releaseScript, '1', key, rival)).toEqual([0, 0, 0]);
-          const token = (await tokenOf(owner)) ?? 0;
-          expect(token).toBeGreaterThan(lastToken);
-          lastToken = token;
-          expect(await askAll('EVAL', releaseScript, '1', key, owner)).toEqual([1, 1, 1]);
-          expect(await tokenOf(owner)).toBeUndefined();
-        }
-      },
-    );
-  },
-);
+  // RedLock.net and DistributedLock.Redis send these commands. In a cluster, they can't SELECT.
+  test.each(['2.2.88', '2.13.17'] as const)(
+    'a list of %s uses its databases on the Redlock ports',
+    async (version) => {
+      const handshake = handshakeOf({ version });
+      expect(await modeAt(group.portOf(1), handshake)).toBe('cluster');
+      const list = await Promise.all(group.ids.map((id) => open(group.sparePortOf(id))));
+      for (const [at, connection] of list.entries()) {
+        expect(inferredMode(handshake, await connection.sendAllRaw(handshake))).toBe('standalone');
+        expect(await connection.send('SELECT', String(at + 1))).toBe('OK');
+      }
+      const key = `redlock:${version}`;
+      const askAll = (...args: Request) => Promise.all(list.map((each) => each.send(...args)));
+      const tokenOf = async (owner: string) =>
+        findToken(await list[0]?.send('KGET', key, 'OWNER', owner, 'DATABASES', '1', '2', '3'));
+      let lastToken = 0;
+      for (const owner of [randomUUID(), randomUUID()]) {
+        const rival = randomUUID();
+        expect(await askAll('SET', key, owner, 'EX', '300', 'NX')).toEqual(['OK', 'OK', 'OK']);
+        expect(await askAll('SET', key, rival, 'EX', '300', 'NX')).toEqual([null, null, null]);
+        expect(await askAll('EVAL', releaseScript, '1', key, rival)).toEqual([0, 0, 0]);
+        const token = (await tokenOf(owner)) ?? 0;
+        expect(token).toBeGreaterThan(lastToken);
+        lastToken = token;
+        expect(await askAll('EVAL', releaseScript, '1', key, owner)).toEqual([1, 1, 1]);
+        expect(await tokenOf(owner)).toBeUndefined();
+      }
+    },
+  );
+});
 
 async function open(port: number): Promise<Connection> {
   const connection = await Connection.open(port);

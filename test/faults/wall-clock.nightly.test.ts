@@ -70,28 +70,25 @@ describe.skipIf(lacks('faketime'))('a wall clock that jumps', () => {
   test.each([
     ['one hour ahead', hourSeconds],
     ['one hour behind', -hourSeconds],
-  ])(
-    "doesn't change any lease if it is %s after a restart",
-    async (_, offsetSeconds) => {
-      await setFakeTime(offsetFile(), 0);
-      const dataFolder = await mkdtemp(join(folder, 'restart-'));
-      const first = await startUnderFakeTime(dataFolder);
-      const before = await Connection.open(first.port);
-      const sentAtMs = monotonicMs();
-      const token = await before.send('KLOCK', 'held', 'a', '60000');
-      first.signal('SIGKILL');
-      await first.ended();
-      await setFakeTime(offsetFile(), offsetSeconds);
-      const second = await startUnderFakeTime(dataFolder);
-      const after = await Connection.open(second.port);
-      const { ttlMs, ...seen } = parseHolder(await after.send('KGET', 'held'));
-      after.close();
-      await second.stop();
-      expect(seen).toMatchObject({ owner: 'a', token });
-      expect(ttlMs).toBeGreaterThan(60_000 - (monotonicMs() - sentAtMs) - slackMs);
-      expect(ttlMs).toBeLessThanOrEqual(60_000);
-    },
-  );
+  ])("doesn't change any lease if it is %s after a restart", async (_, offsetSeconds) => {
+    await setFakeTime(offsetFile(), 0);
+    const dataFolder = await mkdtemp(join(folder, 'restart-'));
+    const first = await startUnderFakeTime(dataFolder);
+    const before = await Connection.open(first.port);
+    const sentAtMs = monotonicMs();
+    const token = await before.send('KLOCK', 'held', 'a', '60000');
+    first.signal('SIGKILL');
+    await first.ended();
+    await setFakeTime(offsetFile(), offsetSeconds);
+    const second = await startUnderFakeTime(dataFolder);
+    const after = await Connection.open(second.port);
+    const { ttlMs, ...seen } = parseHolder(await after.send('KGET', 'held'));
+    after.close();
+    await second.stop();
+    expect(seen).toMatchObject({ owner: 'a', token });
+    expect(ttlMs).toBeGreaterThan(60_000 - (monotonicMs() - sentAtMs) - slackMs);
+    expect(ttlMs).toBeLessThanOrEqual(60_000);
+  });
 
   test('is used by PXAT and PEXPIRETIME', async () => {
     await setFakeTime(offsetFile(), 0);

@@ -68,15 +68,15 @@ describe('a run', () => {
   }
 
   test('continues after a step that fails or cannot start, and names these steps', async () => {
-      vi.stubEnv('TEST_EXCLUDE', '');
-      expect(await run(stage({}, ['false'], ['true'], ['no-such-program']))).toEqual({
-        hasPassed: false,
-        summary: [
-          expect.stringMatching(/^a: FAILED in \d+ s$/),
-          '  failed: false',
-          '  failed: no-such-program',
-        ],
-      });
+    vi.stubEnv('TEST_EXCLUDE', '');
+    expect(await run(stage({}, ['false'], ['true'], ['no-such-program']))).toEqual({
+      hasPassed: false,
+      summary: [
+        expect.stringMatching(/^a: FAILED in \d+ s$/),
+        '  failed: false',
+        '  failed: no-such-program',
+      ],
+    });
   });
 
   test('repeats the excluded suites in its summary, and rejects an unknown one', async () => {

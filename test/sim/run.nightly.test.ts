@@ -47,7 +47,9 @@ test('a run ends at untilMs, with the events of a whole run up to then', async (
   expect(long.slice(0, short.length)).toEqual(short);
 });
 
-test('careless clients cause findings, and a seed with scripts repeats within one process', { timeout: runsMsMax }, async () => {
+test('careless clients cause findings, and a seed with scripts repeats within one process', {
+  timeout: runsMsMax,
+}, async () => {
   const options = { seed, nodeCount: 1, isCareless: true, trace: undefined };
   const drawn = drawProfile(new Prng(seed), options);
   const knobs = { ...drawn.knobs, stepsPerClockRead: 1 };

@@ -4,7 +4,6 @@ import { expect, onTestFinished, test } from 'vitest';
 import { NodeGroup } from '../harness/node-group.ts';
 import { runFencepost } from '../harness/run-command.ts';
 
-
 async function startGroup(nodeCount = 3): Promise<NodeGroup> {
   const group = await NodeGroup.start({ nodeCount, partitionCount: 1 });
   onTestFinished(() => group.stop());

@@ -74,7 +74,9 @@ test('a removed node exits, and can join again with a new data folder', async ()
   });
 });
 
-test('a node is removed only when a majority of the remaining nodes is reachable', { timeout: 180_000 }, async () => {
+test('a node is removed only when a majority of the remaining nodes is reachable', {
+  timeout: 180_000,
+}, async () => {
   await group.end(3, 'SIGKILL');
   const removal = operate(1, 'remove', '2');
   const all = Array.from({ length: group.partitionCount + 1 }, (_, id) => id);

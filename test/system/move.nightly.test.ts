@@ -68,7 +68,9 @@ test('a cluster keeps its locks, and its tokens leap, when all addresses change'
   expect(await group.ask(3, 'KLOCK', 'next', 'new', '600000')).toBeGreaterThan(2 ** 40);
 }, 180_000);
 
-test('nodes that have swapped their addresses move with the flags in the warning', { timeout: 120_000 }, async () => {
+test('nodes that have swapped their addresses move with the flags in the warning', {
+  timeout: 120_000,
+}, async () => {
   const group = await stoppedCluster();
   const [one, two] = [group.place(1), group.place(2)];
   group.places.set(1, { ...one, peerPort: two.peerPort });
@@ -80,7 +82,9 @@ test('nodes that have swapped their addresses move with the flags in the warning
   await expectMoved(group);
 });
 
-test('copies of all folders at new addresses leave the original nodes alone', { timeout: 120_000 }, async () => {
+test('copies of all folders at new addresses leave the original nodes alone', {
+  timeout: 120_000,
+}, async () => {
   const group = await stoppedCluster();
   const copies = await NodeGroup.choose({ partitionCount: 1 });
   groups.push(copies);

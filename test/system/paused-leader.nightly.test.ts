@@ -90,7 +90,9 @@ test("a resumed leader doesn't confirm a lock that has a new owner", async () =>
   }
 }, 240_000);
 
-test('negative control: without majority checks, the leader confirms the lock', { timeout: 120_000 }, async () => {
+test('negative control: without majority checks, the leader confirms the lock', {
+  timeout: 120_000,
+}, async () => {
   const named = mutants.filter(({ name }) => name === 'B24b' || name === 'unasked-reads');
   const build = await buildWith([...named.flatMap(({ edits }) => edits), ignoreNewTerm]);
   try {

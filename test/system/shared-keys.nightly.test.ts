@@ -57,10 +57,7 @@ describe('clients that wait on shared keys get no error and lose no permit', () 
     { stopMs: 80, runMs: 20 },
     { stopMs: 350, runMs: 30 },
     { stopMs: 900, runMs: 100 },
-  ])(
-    'if a follower runs for $runMs ms after each $stopMs ms',
-    throttleFollower,
-  );
+  ])('if a follower runs for $runMs ms after each $stopMs ms', throttleFollower);
 });
 
 describe('the load notices', () => {

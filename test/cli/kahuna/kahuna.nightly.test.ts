@@ -171,17 +171,14 @@ test('--unlock asks for --owner if the holder and a refused caller have one pare
 test.for([
   ['one script', async (line: string) => (await run(line)).code],
   ['separate shells', runStep],
-] as const)(
-  "a second --unlock doesn't release a later lease: %s",
-  async ([, step]) => {
-    await step(lockJob);
-    await expire();
-    expect(await step('--unlock job')).toBe(1);
-    await runStep(lockJob);
-    expect(await step('--unlock job')).toBe(64);
-    expect(await client.get('job')).not.toBeNull();
-  },
-);
+] as const)("a second --unlock doesn't release a later lease: %s", async ([, step]) => {
+  await step(lockJob);
+  await expire();
+  expect(await step('--unlock job')).toBe(1);
+  await runStep(lockJob);
+  expect(await step('--unlock job')).toBe(64);
+  expect(await client.get('job')).not.toBeNull();
+});
 
 test('a script, and steps in separate shells, can lock and unlock repeatedly', async () => {
   const round = `[ -n "$(f ${lockJob} | cat)" ] && f --unlock job`;

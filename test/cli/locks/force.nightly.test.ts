@@ -109,7 +109,9 @@ test.skipIf(lacks('script')).each([
   expect((await redis.keys('*')).sort()).toEqual(left);
 });
 
-test('the doctor names the lock of a killed worker, and its remedy frees it', { timeout: 240_000 }, async () => {
+test('the doctor names the lock of a killed worker, and its remedy frees it', {
+  timeout: 240_000,
+}, async () => {
   const code = `
     const redis = new (require('ioredis'))(${server.port}, { db: 2, connectionName: 'worker-7' });
     for (let id = 0; id < 5; id += 1)

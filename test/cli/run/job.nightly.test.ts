@@ -118,15 +118,12 @@ describe.skipIf(process.platform !== 'linux')('run', () => {
     await expectEndedAtNextGrant(job);
   });
 
-  test.each([0, 3])(
-    '--allow-daemons leaves a daemon alone after exit code %i',
-    async (code) => {
-      const script = `WORK >/dev/null 2>&1 & $READY; exit ${code}`;
-      const job = await start(script, { flag: '--allow-daemons' });
-      expect((await job.running.ended()).code).toBe(code);
-      expect([await client.send('EXISTS', job.name), isRunning(job.worker)]).toEqual([0, true]);
-    },
-  );
+  test.each([0, 3])('--allow-daemons leaves a daemon alone after exit code %i', async (code) => {
+    const script = `WORK >/dev/null 2>&1 & $READY; exit ${code}`;
+    const job = await start(script, { flag: '--allow-daemons' });
+    expect((await job.running.ended()).code).toBe(code);
+    expect([await client.send('EXISTS', job.name), isRunning(job.worker)]).toEqual([0, true]);
+  });
 
   test.each(['SIGTERM', 'SIGKILL', 'KFORCE'] as const)(
     '--allow-daemons still stops all processes after %s',
@@ -153,27 +150,20 @@ describe.skipIf(process.platform !== 'linux')('run', () => {
     expect(isRunning(job.worker)).toBe(true);
   });
 
-  test.each(['SIGKILL', 'SIGSTOP'] as const)(
-    'replaces a dead guard before %s',
-    async (signal) => {
-      const job = await start('WORK; true', { ttl: '3s' });
-      const findGuard = () =>
-        readFileSync(`/proc/${job.pid}/task/${job.pid}/children`, 'latin1')
-          .split(' ')
-          .map(Number)
-          .find((pid) => pid > 0 && readFileSync(`/proc/${pid}/cmdline`).includes('job-guard'));
-      process.kill(findGuard() ?? Number.NaN, 'SIGKILL');
-      const notice = 'the guard process has died';
-      await eventually(
-        'run notices',
-        msMax,
-        () => job.running.output.includes(notice) || undefined,
-      );
-      await eventually('another guard runs', msMax, findGuard);
-      job.signal(signal);
-      await eventually('the worker ends', msMax, () => !isRunning(job.worker) || undefined);
-    },
-  );
+  test.each(['SIGKILL', 'SIGSTOP'] as const)('replaces a dead guard before %s', async (signal) => {
+    const job = await start('WORK; true', { ttl: '3s' });
+    const findGuard = () =>
+      readFileSync(`/proc/${job.pid}/task/${job.pid}/children`, 'latin1')
+        .split(' ')
+        .map(Number)
+        .find((pid) => pid > 0 && readFileSync(`/proc/${pid}/cmdline`).includes('job-guard'));
+    process.kill(findGuard() ?? Number.NaN, 'SIGKILL');
+    const notice = 'the guard process has died';
+    await eventually('run notices', msMax, () => job.running.output.includes(notice) || undefined);
+    await eventually('another guard runs', msMax, findGuard);
+    job.signal(signal);
+    await eventually('the worker ends', msMax, () => !isRunning(job.worker) || undefined);
+  });
 
   test('that is stopped has its job stopped by the guard', async () => {
     const job = await start('WORK; true', { ttl: '3s' });
