@@ -1,6 +1,7 @@
 import { availableParallelism } from 'node:os';
 import { defineConfig } from 'vitest/config';
 import { BaseSequencer, type TestSpecification } from 'vitest/node';
+import { constantExports } from './test/harness/constant-exports.ts';
 
 /** The timeouts only end tests that hang, so they are generous enough for a busy machine. */
 function level(name: string) {
@@ -26,8 +27,16 @@ const inSharedWorkers = {
   maxWorkers: 2,
   sequence: { groupOrder: 0 },
   isolate: false,
-  // The tests allocate quickly, so a larger young generation saves garbage collections.
-  execArgv: ['--min-semi-space-size=32', '--max-semi-space-size=32'],
+  execArgv: [
+    // The tests allocate quickly, so a larger heap saves garbage collections.
+    '--min-semi-space-size=32',
+    '--max-semi-space-size=32',
+    '--initial-old-space-size=512',
+    // V8's background threads compete with the other worker, and most tests are too short to repay
+    // the optimizer's work.
+    '--single-threaded-gc',
+    '--no-turbo-inlining',
+  ],
   setupFiles: ['test/harness/shared-worker.ts'],
 };
 
@@ -72,6 +81,6 @@ export default defineConfig({
       { ...level('commit'), ...inOwnWorkers, tags },
       { ...level('nightly'), ...inOwnWorkers },
       { ...level('release'), ...oneAtATime },
-    ].map((test) => ({ test })),
+    ].map((test) => ({ test, plugins: [constantExports] })),
   },
 });

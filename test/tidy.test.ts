@@ -187,7 +187,7 @@ describe.each(checkedRules)('$sentence', ({ rule, flagged, passed }) => {
 
 describe('the package', () => {
   const manifest = JSON.parse(readFileSync(`${root}/package.json`, 'utf8')) as PackageManifest;
-  const tools = readSourceFiles(root, [...folders, 'dashboard']);
+  const tools = [...files, ...readSourceFiles(root, ['dashboard'])];
   const configuration = sourceFileOf('vitest.config.ts', "import 'vitest/config';");
   const packager = sourceFileOf('bin/package.js', readFileSync(`${root}/bin/package.js`, 'utf8'));
 

@@ -4,7 +4,7 @@ import { type ErrorReply, error } from '../resp/reply.ts';
 /*
  * Versions: Redisson 4.8 as a cluster client, and its read lock. No fixed version is known.
  * Shown by: compat/java/java.foreign.test.ts
- * Tested in: test/commands/server/cluster.test.ts, test/policies/late/lateness.test.ts
+ * Tested in: test/commands/server/cluster.test.ts, test/policies/late/lateness.commit.test.ts
  */
 
 /**

@@ -1,3 +1,4 @@
+import { deepEqual, equal } from 'node:assert/strict';
 import { expect, test } from 'vitest';
 import { ChurnMap } from '../../src/base/churn-map.ts';
 import { Prng } from '../harness/prng.ts';
@@ -15,7 +16,7 @@ test('a ChurnMap behaves like a Map', () => {
       churned.set(key, step);
       model.set(key, step);
     } else {
-      expect(churned.delete(key)).toBe(model.delete(key));
+      equal(churned.delete(key), model.delete(key));
     }
     const asked = prng.below(keyCount);
     if (churned.get(asked) !== model.get(asked) || churned.has(asked) !== model.has(asked)) {
@@ -23,9 +24,9 @@ test('a ChurnMap behaves like a Map', () => {
     }
     if (step % 1000 !== 0) continue;
     expect(churned.size).toBe(model.size);
-    expect([...churned]).toEqual([...model]);
-    expect([...churned.keys()]).toEqual([...model.keys()]);
-    expect([...churned.values()]).toEqual([...model.values()]);
+    deepEqual([...churned], [...model]);
+    deepEqual([...churned.keys()], [...model.keys()]);
+    deepEqual([...churned.values()], [...model.values()]);
   }
   churned.clear();
   expect(churned.size).toBe(0);

@@ -94,9 +94,7 @@ test('random patterns match the same strings as in Redis', () => {
   const pattern = fc.string({ unit: fc.constantFrom(...symbols), maxLength: 12 });
   const text = fc.string({ unit: fc.constantFrom(...symbols), maxLength: 10 });
   fc.assert(
-    fc.property(pattern, text, (one, other) => {
-      expect(matches(one, other)).toBe(reference(one, other));
-    }),
+    fc.property(pattern, text, (one, other) => matches(one, other) === reference(one, other)),
     { numRuns: 20_000 },
   );
 });

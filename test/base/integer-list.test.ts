@@ -1,3 +1,4 @@
+import { equal } from 'node:assert/strict';
 import fc from 'fast-check';
 import { expect, test } from 'vitest';
 import { IntegerList } from '../../src/base/byte-slots.ts';
@@ -31,7 +32,7 @@ test('an IntegerList behaves like an array', () => {
           model[one.at % model.length] = one.item;
         } else if (one.kind === 'pop' || one.kind === 'drain') {
           const left = one.kind === 'drain' ? one.left : model.length - 1;
-          while (model.length > Math.max(0, left)) expect(list.pop()).toBe(model.pop());
+          while (model.length > Math.max(0, left)) equal(list.pop(), model.pop());
         }
         expect(model.every((item, at) => list.at(at) === item)).toBe(true);
         expect(list.length).toBe(model.length);

@@ -38,7 +38,7 @@ export class Load {
   readonly #sockets: readonly Socket[];
 
   constructor(plan: LoadPlan) {
-    this.#cluster = new SmallCluster({ ...plan, keepsObserver: true }).lead(1);
+    this.#cluster = new SmallCluster({ ...plan, keepsObserver: true, hasFullTables: true }).lead(1);
     this.#pair = pairOf(plan.pair);
     const loader = this.#cluster.node(1).open();
     for (const script of this.#pair.scripts) loader.ask('SCRIPT', 'LOAD', script);

@@ -25,6 +25,8 @@ import { sha1Hex, sha256Hex } from '../harness/request.ts';
 import { timeLimitOf } from '../time-limit.ts';
 import { CommandLog } from './command-log.ts';
 
+const commands = createCommandTable(allCommands);
+
 export interface OnePartitionOptions {
   readonly leaseGuardPercent?: number;
   /** Returns whether the keys belong to this partition. By default, all keys do. */
@@ -46,7 +48,7 @@ export class OnePartition {
   readonly logged: [number, ByteString][] = [];
   readonly timeLimit: TimeLimit = timeLimitOf();
   wallMs = 1_700_000_000_000;
-  readonly #commands: CommandTable = createCommandTable(allCommands);
+  readonly #commands: CommandTable = commands;
   readonly #owns: (keys: readonly ByteString[]) => boolean;
   #index = 0;
 

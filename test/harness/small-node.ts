@@ -1,5 +1,6 @@
 import { pino } from 'pino';
 import { assert } from '../../src/base/errors.ts';
+import { limits } from '../../src/base/limits.ts';
 import { timing } from '../../src/base/timing.ts';
 import { type CommandTable, createCommandTable } from '../../src/commands/command.ts';
 import type { ServerPort } from '../../src/commands/context.ts';
@@ -45,6 +46,8 @@ export interface SmallNodeOptions {
   readonly defer?: TurnLoopOptions['defer'];
   /** Whether a gap of more than a tick is a pause of the process, as in the product. */
   readonly noticesPauses?: boolean;
+  /** Whether the node remembers as many writes and lock events as in the product. */
+  readonly hasFullTables?: boolean;
 }
 
 const realCommands = createCommandTable(allCommands);
@@ -91,7 +94,8 @@ export class SmallNode {
     const server = this.#createServer(config, options);
     this.server = server;
     const count = cluster.partitionCount + 1;
-    const partitions = Array.from({ length: count }, (_, number) => this.#openPartition(number));
+    const open = () => Array.from({ length: count }, (_, number) => this.#openPartition(number));
+    const partitions = options.hasFullTables ? open() : withSmallTables(open);
     this.partitions = partitions;
     const parts = { commands, server, turn, wallMs: () => this.wallMs };
     const router = new Router({
@@ -276,6 +280,17 @@ export class SmallNode {
         onMetaChange: (committed) => users.follow(committed),
       },
     });
+  }
+}
+
+/** The product's tables take 14 MiB on each node, which would cost more than most tests do. */
+function withSmallTables<Result>(create: () => Result): Result {
+  const { recentWriteCount, lockHistoryBytesMax } = limits;
+  Object.assign(limits, { recentWriteCount: 8_192, lockHistoryBytesMax: 256 * 1024 });
+  try {
+    return create();
+  } finally {
+    Object.assign(limits, { recentWriteCount, lockHistoryBytesMax });
   }
 }
 

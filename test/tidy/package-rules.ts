@@ -30,8 +30,8 @@ export function unreadLimits(
   names: readonly string[],
   files: readonly SourceFile[],
 ): readonly string[] {
-  const texts = files
+  const uses = files
     .filter(({ path }) => path.startsWith('src/') && path !== 'src/base/limits.ts')
-    .map(({ text }) => text);
-  return names.filter((name) => !texts.some((text) => text.includes(`limits.${name}`)));
+    .flatMap(({ text }) => text.match(/limits\.\w+/g) ?? []);
+  return names.filter((name) => !uses.includes(`limits.${name}`));
 }

@@ -56,15 +56,14 @@ export function readSourceFiles(root: string, folders: readonly string[]): Sourc
 export function walk(
   node: SyntaxNode,
   visit: (node: SyntaxNode, parent: SyntaxNode | undefined) => void,
+  parent?: SyntaxNode,
 ): void {
-  const waiting: { readonly node: SyntaxNode; readonly parent: SyntaxNode | undefined }[] = [
-    { node, parent: undefined },
-  ];
-  for (let next = waiting.pop(); next !== undefined; next = waiting.pop()) {
-    visit(next.node, next.parent);
-    const parent = next.node;
-    const children = childrenOf(parent).map((child) => ({ node: child, parent }));
-    waiting.push(...children.reverse());
+  visit(node, parent);
+  for (const field in node) {
+    const value = node[field];
+    if (Array.isArray(value)) {
+      for (const item of value) if (isNode(item)) walk(item, visit, node);
+    } else if (isNode(value)) walk(value, visit, node);
   }
 }
 
@@ -121,15 +120,6 @@ function importSourceOf(node: SyntaxNode): string | undefined {
     default:
       return undefined;
   }
-}
-
-function childrenOf(node: SyntaxNode): SyntaxNode[] {
-  const children: SyntaxNode[] = [];
-  for (const value of Object.values(node)) {
-    if (isNode(value)) children.push(value);
-    else if (Array.isArray(value)) children.push(...value.filter(isNode));
-  }
-  return children;
 }
 
 const ignoredFolders = new Set(['node_modules', 'dist', 'bin', 'obj']);

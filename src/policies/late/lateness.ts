@@ -22,7 +22,7 @@ import type { Late, Meanwhile, RecentWrites } from './recent-writes.ts';
  *
  * A late request runs like any other, and is judged by its changes. Each row of the table in
  * design/forwarding.md#the-leader-decides-what-is-dropped is one function, and
- * `test/policies/late/lateness.test.ts` has the same rows.
+ * `test/policies/late/lateness.commit.test.ts` has the same rows.
  */
 
 /** A request that has just run on the leader. */
