@@ -26,8 +26,9 @@ test('tests with real servers need isolation, and those in memory do not', () =>
 });
 
 test('a file that needs its own process has the suffix of a level', () => {
-  // These two clean up, and let `npm test` take locks on a real server.
+  // These clean up, and let `npm test` take locks on a real server.
   expect(findTestsThatNeedIsolation().filter((path) => !/\.\w+\.test\.ts$/.test(path))).toEqual([
+    'test/server/libraries.test.ts',
     'test/server/lock-inspection.test.ts',
     'test/server/waiting.test.ts',
   ]);
