@@ -1,4 +1,4 @@
-import { expect, test } from 'vitest';
+import { expect, onTestFinished, test } from 'vitest';
 import { assert } from '../../src/base/errors.ts';
 import { limits } from '../../src/base/limits.ts';
 import { timing } from '../../src/base/timing.ts';
@@ -286,6 +286,9 @@ test('a leader whose disk stalls replies after two ticks, and keeps its follower
 });
 
 test('a leader keeps only a limited size of entries that wait for its disk', () => {
+  const { unwrittenBytesMax } = limits;
+  onTestFinished(() => void Object.assign(limits, { unwrittenBytesMax }));
+  Object.assign(limits, { unwrittenBytesMax: 4 * 1024 * 1024 });
   const group = new MachineGroup();
   group.machine(1).isStalled = true;
   group.grant('first');

@@ -1,7 +1,7 @@
 import { mkdtempSync, readdirSync, readFileSync, renameSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import { afterEach, beforeEach, expect, test } from 'vitest';
+import { afterEach, beforeEach, expect, onTestFinished, test } from 'vitest';
 import { limits } from '../../src/base/limits.ts';
 import { CommittedState } from '../../src/keyspace/committed-state.ts';
 import { Keyspace } from '../../src/keyspace/keyspace.ts';
@@ -166,6 +166,9 @@ test('a full file is renamed, and the oldest one is replaced', async () => {
 });
 
 test('events that cannot be written are counted', async () => {
+  const { auditQueueBytesMax } = limits;
+  onTestFinished(() => void Object.assign(limits, { auditQueueBytesMax }));
+  Object.assign(limits, { auditQueueBytesMax: 1024 * 1024 });
   const inner = join(folder, 'inner');
   const file = join(mkdtempSync(inner), 'audit.json');
   const audit = new AuditLog({ file, log, statistics });
@@ -183,6 +186,9 @@ test('events that cannot be written are counted', async () => {
 });
 
 test('events that arrive faster than they are written are counted', async () => {
+  const { auditQueueBytesMax } = limits;
+  onTestFinished(() => void Object.assign(limits, { auditQueueBytesMax }));
+  Object.assign(limits, { auditQueueBytesMax: 1024 * 1024 });
   const file = join(folder, 'audit.json');
   const audit = new AuditLog({ file, log, statistics });
   const hold = {
