@@ -1,6 +1,7 @@
 /*
  * Runs before `npm pack`. npm bundles the dependencies as it finds them in `node_modules`, and
- * silently omits missing ones. This fails unless they are those of `package-lock.json`.
+ * silently omits missing ones. The build compiles in some development dependencies, too. This
+ * fails unless all of them are those of `package-lock.json`.
  */
 import { existsSync, readdirSync, readFileSync, realpathSync } from 'node:fs';
 import { join } from 'node:path';
@@ -8,7 +9,8 @@ import { isDeepStrictEqual } from 'node:util';
 
 const { packages } = readJson('package-lock.json');
 const problems = Object.entries(packages)
-  .filter(([path, { dev }]) => path !== '' && !dev)
+  // The build itself fails if it misses a development dependency.
+  .filter(([path, { dev }]) => path !== '' && (!dev || existsSync(path)))
   .flatMap(([path, { version }]) => problemsOf(path, version));
 if (!isDeepStrictEqual(readJson('package.json').dependencies, packages[''].dependencies)) {
   problems.push('package.json has other dependencies than package-lock.json');

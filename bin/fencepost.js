@@ -14,7 +14,10 @@ if (Number(node.split('.')[0]) < 20) {
   process.exit(1);
 }
 
-import('../dist/cli/main.js')
+// The build has no types, so the type checker must not follow this path.
+const program = '../dist/cli/main.js';
+
+import(program)
   .then(
     async ({ main }) => process.exit(await main(process.argv.slice(2))),
     (failure) => {

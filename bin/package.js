@@ -7,7 +7,7 @@ import { join, resolve } from 'node:path';
 import { fileURLToPath } from 'node:url';
 import { program } from 'commander';
 import { create, extract } from 'tar';
-import { getRuntime } from './runtime.js';
+import { findEndOfLifeWarning, getRuntime } from './runtime.js';
 
 const root = fileURLToPath(new URL('..', import.meta.url));
 const { version } = JSON.parse(fs.readFileSync(join(root, 'package.json'), 'utf8'));
@@ -46,6 +46,8 @@ function chooseRuntime(path) {
       ? ', which needs libatomic on each machine (Debian: libatomic1); Node.js 24 does not'
       : '';
     process.stderr.write(`bundling Node.js ${runtime.version}${need}\n`);
+    const warning = findEndOfLifeWarning(runtime.version, new Date());
+    if (warning !== undefined) process.stderr.write(`fencepost: warning: ${warning}\n`);
     return runtime;
   } catch (failure) {
     throw new Error(

@@ -44,6 +44,27 @@ export function getRuntime(path, scratch) {
 }
 
 /**
+ * Returns a warning if a version of Node.js has reached its end of life. By the release schedule,
+ * that is 30 April three years after its first release. The odd versions before 27 had no long-term
+ * support, and ended on 1 June after their first release.
+ *
+ * @param {string} version
+ * @param {Date} today
+ * @returns {string | undefined}
+ */
+export function findEndOfLifeWarning(version, today) {
+  const major = Number.parseInt(version, 10);
+  // Two major versions appeared each year until 26. Since then, the number is that of the year.
+  const year = major >= 26 ? 2000 + major : 2013 + Math.floor(major / 2);
+  const lastDay = major < 27 && major % 2 === 1 ? `${year + 1}-06-01` : `${year + 3}-04-30`;
+  if (today.toISOString().slice(0, 10) <= lastDay) return undefined;
+  return (
+    `Node.js ${major} gets no security fixes after ${lastDay}; for production, download a ` +
+    'current LTS version from nodejs.org, and name that file: npm run package -- --node FILE'
+  );
+}
+
+/**
  * @param {string} path
  * @param {string} scratch
  * @returns {string}

@@ -2,8 +2,9 @@
 
 FROM node:26-slim AS build
 WORKDIR /build
-COPY package.json package-lock.json .npmrc tsconfig*.json ./
+COPY package.json package-lock.json .npmrc LICENSE tsconfig*.json ./
 RUN npm ci
+COPY bin bin
 COPY src src
 RUN npm run build && npm prune --omit=dev
 

@@ -91,7 +91,9 @@ unpack() {
       fail "can't unpack $archive; check the workstation's archive, and the free space here"
     chmod -R u=rwX,go=rX "$program"
   fi
-  actual=$("$program/bin/fencepost" --version) ||
+  # --version doesn't load the native code of LevelDB.
+  actual=$("$program/bin/fencepost" --version &&
+    "$program/runtime/node" "$program/node_modules/level") ||
     fail "the program doesn't run on this machine; see docs/install.md for what it needs"
   [ "$actual" = "$version" ] || fail "the archive contains version $actual; $(archive_advice)"
   node=$program/runtime/node

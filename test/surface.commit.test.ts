@@ -2,6 +2,7 @@ import { cpSync, mkdtempSync, readFileSync, rmSync, symlinkSync, writeFileSync }
 import { tmpdir } from 'node:os';
 import { join, resolve } from 'node:path';
 import { expect, onTestFinished, test } from 'vitest';
+import { changeBuild } from './harness/built-code.ts';
 import { repositoryFolder } from './harness/product.ts';
 import { readCommandLineSurface } from './surface/command-line-surface.ts';
 import { readPackageSurface } from './surface/package-surface.ts';
@@ -36,25 +37,27 @@ test('negative control: names that were removed from a copy of the build are fou
   }
   symlinkSync(join(root, 'node_modules'), join(copy, 'node_modules'), 'junction');
   const removals = [
-    ['library/deprecated.js', 'exports.Lease =', 'value fencepost Lease'],
+    ['dist/library/deprecated.js', 'exports.Lease =', 'value fencepost Lease'],
     [
-      'library/client/client.d.ts',
+      'dist/library/client/client.d.ts',
       'noExpiry?',
       'type fencepost/client FencepostClient.list.noExpiry',
     ],
-    ['cli/main.js', '--restored', 'flag fencepost repair --restored'],
-    ['commands/keys/strings.js', "'getdel'", 'command getdel'],
-    ['telemetry/info.js', 'uptime_in_days', 'info uptime_in_days'],
-    ['script/libraries/globals.js', "'struct'", 'lua struct'],
-    ['http/kahuna.js', "'try-unlock'", 'route POST /v1/locks/try-unlock'],
-    ['telemetry/metrics.js', 'locks_held', 'metric fencepost_locks_held'],
+    ['src/cli/main.ts', '--restored', 'flag fencepost repair --restored'],
+    ['src/commands/keys/strings.ts', '"getdel"', 'command getdel'],
+    ['src/telemetry/info.ts', 'uptime_in_days', 'info uptime_in_days'],
+    ['src/script/libraries/globals.ts', '"struct"', 'lua struct'],
+    ['src/http/kahuna.ts', '"try-unlock"', 'route POST /v1/locks/try-unlock'],
+    ['src/telemetry/metrics.ts', 'locks_held', 'metric fencepost_locks_held'],
   ] as const;
   for (const [file, text] of removals) {
-    const path = join(copy, 'dist', file);
-    const code = readFileSync(path, 'utf8');
-    expect(code).toContain(text);
-    // Inserts a letter before the last letter of the name.
-    writeFileSync(path, code.replaceAll(text, text.replace(/[a-z]\W*$/, 'x$&')));
+    const rename = (code: string): string => {
+      expect(code).toContain(text);
+      // Inserts a letter before the last letter of the name.
+      return code.replaceAll(text, text.replace(/[a-z]\W*$/, 'x$&'));
+    };
+    if (file.startsWith('src/')) changeBuild({ checkout: copy, source: file }, rename);
+    else writeFileSync(join(copy, file), rename(readFileSync(join(copy, file), 'utf8')));
   }
   expect(await findMissing(copy)).toEqual(expect.arrayContaining(removals.map((each) => each[2])));
 });

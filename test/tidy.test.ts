@@ -69,6 +69,22 @@ const checkedRules: readonly CheckedRule[] = [
     ],
   },
   {
+    sentence: 'a command loads only the modules that it runs',
+    rule: layerRules.commandsLoadLittle(files),
+    flagged: [
+      ['src/cli/main.ts', "import { Store } from '../store/store.ts';"],
+      ['src/cli/main.ts', "import { type FencepostClient } from '../client/client.ts';"],
+      ['src/cli/locks/lock-actions.ts', "export { run } from '../run/run.ts';"],
+      ['src/cli/run/run.ts', "import { z } from 'zod';"],
+      ['src/cli/run/job-guard.ts', "import { exitCodes } from '../exit-codes.ts';"],
+      ['src/cli/operate/serve.ts', "import { createApp } from '../../http/app.ts';"],
+    ],
+    passed: [
+      ['src/cli/main.ts', "import type { Store } from '../store/store.ts';"],
+      ['src/cli/main.ts', "const later = () => import('./operate/serve.ts');"],
+    ],
+  },
+  {
     sentence: 'pure folders import no packages and no Node.js modules',
     rule: layerRules.pureFoldersImportNothingImpure,
     flagged: [
@@ -189,10 +205,12 @@ describe('the package', () => {
   const manifest = JSON.parse(readFileSync(`${root}/package.json`, 'utf8')) as PackageManifest;
   const tools = [...files, ...readSourceFiles(root, ['dashboard'])];
   const configuration = sourceFileOf('vitest.config.ts', "import 'vitest/config';");
-  const packager = sourceFileOf('bin/package.js', readFileSync(`${root}/bin/package.js`, 'utf8'));
+  const scripts = ['bin/build.js', 'bin/package.js'].map((path) =>
+    sourceFileOf(path, readFileSync(`${root}/${path}`, 'utf8')),
+  );
 
   test('uses all direct dependencies', () => {
-    expect(unusedDependencies(manifest, [...tools, configuration, packager])).toEqual([]);
+    expect(unusedDependencies(manifest, [...tools, configuration, ...scripts])).toEqual([]);
   });
 
   test('negative control: an unused dependency is found', () => {

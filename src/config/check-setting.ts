@@ -1,4 +1,4 @@
-import { findCanonicalFlags } from '../partition/key-events.ts';
+import { findCanonicalFlags } from '../partition/key-event-flags.ts';
 import type { Setting } from './config-table.ts';
 import { addPatterns, splitPatterns } from './key-patterns.ts';
 

@@ -8,7 +8,7 @@ import type { Config } from '../config/config.ts';
 import { splitPatterns } from '../config/key-patterns.ts';
 import { defaultMemoryBytesMax } from '../node/memory.ts';
 import type { NodeOptions } from '../node/node.ts';
-import { expandFlags } from '../partition/key-events.ts';
+import { expandFlags } from '../partition/key-event-flags.ts';
 
 type NodeSettings = Pick<
   NodeOptions,

@@ -9,7 +9,7 @@ import { type Config, setFailure } from '../config/config.ts';
 import { findSetting } from '../config/config-table.ts';
 import { minimumKeptCount } from '../http/admission.ts';
 import type { ErrorReply } from '../resp/reply.ts';
-import { stateFileCountMax } from '../store/platform.ts';
+import { stateFileCountMax } from '../store/level-state.ts';
 import { ConnectionBudget } from './connection-budget.ts';
 
 interface OpenFilesOptions {

@@ -17,6 +17,7 @@ import {
   type ReadIdentity,
   readIdentity,
 } from './identity.ts';
+import { discardEmptyLevelState } from './level-state.ts';
 import {
   emptyLog,
   type LoggedAppend,
@@ -26,7 +27,6 @@ import {
 import { type LogBreak, type LogScan, listSegments, scanLog } from './log-scan.ts';
 import {
   type Disk,
-  discardEmptyLevelState,
   diskError,
   type KeyAndValue,
   makeFolders,

@@ -225,8 +225,9 @@ export function maybeAddBallast(
     };
     const descriptor = disk.openSync(file, 'w');
     // Don't use zeros: a file system with compression wouldn't allocate space for them.
-    const filling = Buffer.alloc(bytes);
-    for (let at = 0; at + 4 <= bytes; at += 4) filling.writeInt32LE(Math.imul(at, 0x9e3779b1), at);
+    const words = new Int32Array(Math.ceil(bytes / 4));
+    for (let at = 0; at < words.length; at += 1) words[at] = Math.imul(4 * at, 0x9e3779b1);
+    const filling = Buffer.from(words.buffer, 0, bytes);
     writeAll(disk, { file: descriptor, bytes: filling, position: 0 }, (error) => {
       if (error !== null) return finish(descriptor, error);
       disk.fdatasync(descriptor, (failed) => finish(descriptor, failed));

@@ -2,7 +2,8 @@ import fs from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { FencepostError } from '../base/errors.ts';
-import { openLevelState, type StateBackend } from './platform.ts';
+import { openLevelState } from './level-state.ts';
+import type { StateBackend } from './platform.ts';
 
 /** Opens a temporary copy of a database, because LevelDB rewrites files even for a reader. */
 export async function openStateCopy(folder: string): Promise<StateBackend> {

@@ -1,12 +1,7 @@
 import { AssertionError, assert, type FencepostError } from '../base/errors.ts';
 import { limits } from '../base/limits.ts';
-import {
-  type KeyAndValue,
-  type OpenState,
-  openLevelState,
-  type StateBackend,
-  type StateBatch,
-} from './platform.ts';
+import { openLevelState } from './level-state.ts';
+import type { KeyAndValue, OpenState, StateBackend, StateBatch } from './platform.ts';
 import type { PartitionTail } from './recover.ts';
 import {
   damaged,

@@ -10,6 +10,7 @@ import {
   identityOf,
   readIdentity,
 } from './identity.ts';
+import { openLevelState } from './level-state.ts';
 import {
   type Append,
   type LogEnd,
@@ -25,7 +26,6 @@ import {
   nodeDisk,
   nodeTimers,
   type OpenState,
-  openLevelState,
   type StoreTimers,
 } from './platform.ts';
 import {

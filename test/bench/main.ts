@@ -19,6 +19,7 @@ import { type BenchOptions, parseOptions, usage } from './options.ts';
 import { type Machine, type Saved, writePages, zooKeeperLines } from './pages.ts';
 import { measureRecovery, type RecoveryResult } from './recovery.ts';
 import { costTable, ratiosOf, recoveryTable, throughputTable, waitingTable } from './report.ts';
+import { measureStartTimes } from './start-times.ts';
 import { findValkeyVersion, measureTargets } from './targets.ts';
 import { measureThroughput } from './throughput.ts';
 import { measureWaiting } from './waiting.ts';
@@ -62,6 +63,10 @@ async function run(options: BenchOptions): Promise<boolean> {
   try {
     if (options.parts === 'docs') return await runDocsPart(options, machine, folder);
     if (options.parts === 'zookeeper') return await runZooKeeperPart(options, machine, folder);
+    if (options.parts === 'start') {
+      print(`\n${table(await measureStartTimes(options, folder))}\n`);
+      return true;
+    }
     if (options.parts === 'targets') {
       const context = { folder, hasRedis, print };
       return await measureTargets(options, { ...context, save: (targets) => save({ targets }) });

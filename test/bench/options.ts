@@ -30,6 +30,7 @@ export interface BenchOptions {
     | 'collections'
     | 'distance'
     | 'doctor'
+    | 'start'
     | 'docs'
     | 'zookeeper'
     | 'targets';
@@ -69,6 +70,8 @@ export const usage = `npm run bench -- [options]
   --zookeeper          compare only with ZooKeeper (--seconds 2 --warmup 100000);
                        with --docs, rewrite only the figures of that comparison
   --recovery           run only the recovery measurement
+  --start              measure only how long short commands and a server's start take;
+                       with --compare, for both builds
   --single             compare only single servers
   --cluster            measure only clusters of three: throughput, failover and idle cost
   --waiting            measure only clients that wait for a lock
@@ -112,6 +115,7 @@ const flags = {
   collections: { type: 'boolean', default: false },
   distance: { type: 'boolean', default: false },
   doctor: { type: 'boolean', default: false },
+  start: { type: 'boolean', default: false },
   holds: { type: 'string' },
   forwarded: { type: 'boolean', default: false },
   kills: { type: 'string' },
@@ -184,6 +188,7 @@ function partsOf(
   if (values.collections) return 'collections';
   if (values.distance) return 'distance';
   if (values.doctor) return 'doctor';
+  if (values.start) return 'start';
   if (values.waiting) return 'waiting';
   if (values.single || values.recovery) return 'single';
   return values.cluster ? 'cluster' : 'both';

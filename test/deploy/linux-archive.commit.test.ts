@@ -5,6 +5,7 @@ import { promisify } from 'node:util';
 import { describe, expect, onTestFinished, test } from 'vitest';
 import { fencepostVersion } from '../../src/telemetry/version.ts';
 import { buildArchive, writeLinkedProgram } from '../harness/linux-archive.ts';
+import { repositoryFolder } from '../harness/product.ts';
 import { startServer } from '../harness/server-process.ts';
 import { temporaryFolder } from '../store/temporary-folder.ts';
 
@@ -57,6 +58,21 @@ describe.skipIf(!isLinux)('the launcher', () => {
 });
 
 describe.skipIf(!isLinux)('npm run package', () => {
+  test('warns from the day after the last security fixes of a version', async () => {
+    const { findEndOfLifeWarning } = await import(join(repositoryFolder(), 'bin/runtime.js'));
+    for (const [version, lastDay] of [
+      ['20.20.2', '2026-04-30'],
+      ['22.12.0', '2027-04-30'],
+      ['24.1.0', '2028-04-30'],
+      ['25.0.0', '2026-06-01'],
+      ['26.10.0', '2029-04-30'],
+      ['27.0.0', '2030-04-30'],
+    ]) {
+      expect(findEndOfLifeWarning(version, new Date(`${lastDay}T23:59Z`))).toBeUndefined();
+      expect(findEndOfLifeWarning(version, new Date(`${lastDay}T24:00Z`))).toContain(lastDay);
+    }
+  });
+
   // Like Node.js, this program needs only the libraries of the system.
   const program = () => fs.readFileSync('/bin/true', 'latin1');
   const header = '#define NODE_MAJOR_VERSION 20\n#define NODE_MINOR_VERSION 5\n';

@@ -1,6 +1,11 @@
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 import { fencepostVersion } from '../../src/telemetry/version.ts';
-import { buildArchive, findOfficialNode, linuxArchive } from '../harness/linux-archive.ts';
+import {
+  buildArchive,
+  findOfficialNode,
+  linuxArchive,
+  linuxFolder,
+} from '../harness/linux-archive.ts';
 import { blocksOf } from '../harness/manual.ts';
 import { repositoryFolder } from '../harness/product.ts';
 import { buildRelease, lacksRelease, lastNpmRelease } from '../harness/release-build.ts';
@@ -30,6 +35,7 @@ describe.skipIf(cannotRun)('the Linux archive', slow, () => {
       tar -xzf ../${linuxArchive} --strip-components 1 2>&1
       sha256sum --quiet -c SHA256SUMS
       ls LICENSE runtime/LICENSE node_modules/classic-level/deps/leveldb/*/LICENSE > /dev/null
+      grep -q @hono/zod-openapi dist/LICENSES.txt
       env -i PATH=/missing NODE_OPTIONS=--unknown bin/fencepost --version`);
     expect(output).toBe(`${linuxArchive}: OK\n${fencepostVersion}\n`);
   });
@@ -85,6 +91,10 @@ describe.skipIf(cannotRun)('the Linux archive', slow, () => {
       'another archive',
     );
     site.writeArchive('/missing');
+    await expect(install()).rejects.toThrow("doesn't run on this machine");
+    site.writeArchive(repositoryFolder());
+    await site.paste(`gzip -dc ${linuxArchive} | tar --delete ${linuxFolder}/node_modules |
+      gzip > without-leveldb; mv without-leveldb ${linuxArchive}`);
     await expect(install()).rejects.toThrow("doesn't run on this machine");
     site.writeArchive(await buildRelease(lastNpmRelease));
     await expect(install()).rejects.toThrow('contains version');

@@ -3,7 +3,7 @@ import { expect, onTestFinished, test } from 'vitest';
 import { buildArchive, linuxArchive } from '../harness/linux-archive.ts';
 import { blocksOf, blockWith, oldBlocksOf, printedCommands } from '../harness/manual.ts';
 import { repositoryFolder } from '../harness/product.ts';
-import { buildRelease, lastNpmRelease } from '../harness/release-build.ts';
+import { buildRelease, lastNpmRelease, packageFoldersOf } from '../harness/release-build.ts';
 import { Guest } from './guest.ts';
 import { paths, shell } from './host.ts';
 import { Workers } from './workers.ts';
@@ -325,6 +325,7 @@ async function startLastRelease(): Promise<void> {
   await shell(`tar -xf ${paths.archive}
     rm -r package/{bin,dist,deploy}
     cp -r ${release}/{bin,dist,package.json} package
+    tar -C ${repositoryFolder()} -c ${packageFoldersOf(release).join(' ')} | tar -x -C package
     git -C ${repositoryFolder()} archive ${lastNpmRelease} deploy | tar -x -C package
     find workstation -mindepth 1 -maxdepth 1 ! -name bin ! -name '*-linux-*' -exec rm -r {} +`);
   for (const machine of machines) {

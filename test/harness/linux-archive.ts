@@ -29,6 +29,7 @@ export function writeLinkedProgram(folder: string, build = repositoryFolder()): 
   for (const name of ['bin', 'runtime']) fs.mkdirSync(join(folder, name), { recursive: true });
   fs.symlinkSync(process.execPath, join(folder, 'runtime/node'));
   fs.symlinkSync(commandIn(build), join(folder, 'bin/fencepost.js'));
+  fs.symlinkSync(join(repositoryFolder(), 'node_modules'), join(folder, 'node_modules'));
   fs.copyFileSync(join(repositoryFolder(), 'bin/launcher.sh'), join(folder, 'bin/fencepost'));
   return join(folder, 'bin/fencepost');
 }

@@ -66,15 +66,32 @@ export async function buildRelease(release: Release): Promise<string> {
   return folder;
 }
 
+/**
+ * Returns the folders of the packages that a release loads, relative to this checkout. Today's
+ * archive lacks those that only its bundle needs.
+ */
+export function packageFoldersOf(build: string): readonly string[] {
+  const namesIn = (folder: string): string[] => Object.keys(manifestIn(folder)?.dependencies ?? {});
+  const names = new Set(namesIn(build));
+  for (const name of names) {
+    for (const each of namesIn(join(repositoryFolder(), 'node_modules', name))) names.add(each);
+  }
+  return Array.from(names, (name) => `node_modules/${name}`);
+}
+
 const run = promisify(execFile);
 
 async function compile(release: Release, folder: string): Promise<void> {
   const repository = repositoryFolder();
   const archive = join(folder, 'source.tar');
-  const paths = ['bin', 'src', 'package*.json', 'tsconfig*.json'];
+  const paths = ['bin', 'src', 'LICENSE', 'package*.json', 'tsconfig*.json'];
   await run('git', ['archive', '-o', archive, releases[release], ...paths], { cwd: repository });
   await run('tar', ['-xf', archive], { cwd: folder });
   await rm(archive);
+  if (existsSync(join(folder, 'bin/build.js'))) {
+    await run(process.execPath, ['bin/build.js'], { cwd: folder });
+    return;
+  }
   // The types of today's packages may differ from those that the release was checked with.
   const flags = ['-p', 'tsconfig.build.json', '--noCheck', '--declaration', 'false'];
   await run(join(repository, 'node_modules', '.bin', 'tsc'), flags, { cwd: folder });

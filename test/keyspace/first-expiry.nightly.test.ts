@@ -6,7 +6,8 @@ import type { AppliedEffect } from '../../src/keyspace/effect.ts';
 import { isKeyEffect } from '../../src/keyspace/effect.ts';
 import { Keyspace } from '../../src/keyspace/keyspace.ts';
 import { type Lease, NEVER } from '../../src/keyspace/lease.ts';
-import { expandFlags, publishKeyEvents } from '../../src/partition/key-events.ts';
+import { expandFlags } from '../../src/partition/key-event-flags.ts';
+import { publishKeyEvents } from '../../src/partition/key-events.ts';
 import { SmallCluster } from '../harness/small-cluster.ts';
 
 /** Runs calls such as `del k` as one script. Returns what the leader and a follower report. */

@@ -288,7 +288,7 @@ export const electionMutants: readonly Mutant[] = [
     edits: [
       {
         file: 'src/raft/reads.ts',
-        from: '(peers.get(voter)?.confirmedReadId ?? 0)',
+        from: 'peers.get(voter)?.confirmedReadId ?? 0',
         to: 'reads.latestStartedId',
       },
     ],

@@ -1,6 +1,7 @@
 import fs from 'node:fs';
 import { join, resolve } from 'node:path';
-import { applyEdit, compiledPath, type Edit } from '../mutants/mutant.ts';
+import { changeBuild } from '../harness/built-code.ts';
+import { applyEdit, type Edit } from '../mutants/mutant.ts';
 import type { Opening } from './steps.ts';
 
 interface Mutant {
@@ -26,7 +27,7 @@ export const mutants: Readonly<Record<string, Mutant>> = {
     edits: [{ file: fork, from: 'if (isMoving || isCopy)', to: 'if (isMoving)' }],
     opening: 'copies in place',
   },
-  'exit-1': { edits: [{ file: 'src/cli/exit-codes.ts', from: ", 'NOT_ACCEPTED']", to: ']' }] },
+  'exit-1': { edits: [{ file: 'src/cli/exit-codes.ts', from: '"NOT_ACCEPTED"', to: '""' }] },
   'leap-not-stored': {
     edits: [
       {
@@ -34,7 +35,7 @@ export const mutants: Readonly<Record<string, Mutant>> = {
         from: 'raiseLostToken(token) {',
         to: 'raiseLostToken(token) { this.stored ??= { lostToken: this.#identity.lostToken };',
       },
-      { file: store, from: '{ ...identity, first', to: '{ ...identity, ...this.stored, first' },
+      { file: store, from: '...identity,\n\t\t\tfirst', to: '...identity, ...this.stored, first' },
     ],
     opening: 'abandoned move',
   },
@@ -66,11 +67,6 @@ export function buildMutant(
     fs.symlinkSync(resolve(build, name), join(folder, name));
   }
   for (const edit of edits) {
-    const path = builtFileOf(edit, folder);
-    fs.writeFileSync(path, applyEdit(fs.readFileSync(path, 'utf8'), edit));
+    changeBuild({ checkout: folder, source: edit.file }, (code) => applyEdit(code, edit));
   }
-}
-
-export function builtFileOf(edit: Edit, build: string): string {
-  return join(build, compiledPath(edit).replace(/^src/, 'dist'));
 }

@@ -3,7 +3,7 @@ import { CommittedState } from '../../src/keyspace/committed-state.ts';
 import { decodeEffects } from '../../src/keyspace/effect.ts';
 import { Keyspace } from '../../src/keyspace/keyspace.ts';
 import { type Lease, NEVER, tokenOf } from '../../src/keyspace/lease.ts';
-import { expandFlags, findCanonicalFlags } from '../../src/partition/key-events.ts';
+import { expandFlags, findCanonicalFlags } from '../../src/partition/key-event-flags.ts';
 import { Partition } from '../../src/partition/partition.ts';
 import { Raft } from '../../src/raft/raft.ts';
 import { type Entry, indexOf, NO_REPLICA, replicaIdOf, termOf } from '../../src/raft/types.ts';

@@ -1,6 +1,7 @@
 import fs from 'node:fs';
 import { expect, onTestFinished, test, vi } from 'vitest';
-import { diskError, openLevelState } from '../../src/store/platform.ts';
+import { openLevelState } from '../../src/store/level-state.ts';
+import { diskError } from '../../src/store/platform.ts';
 import { unreadable } from '../../src/store/state-rows.ts';
 import { temporaryFolder } from './temporary-folder.ts';
 

@@ -1,10 +1,8 @@
-import { readdirSync, readFileSync } from 'node:fs';
-import { join } from 'node:path';
+import { readBuiltModules } from '../harness/built-code.ts';
 import { runInCheckout } from './run-in-checkout.ts';
 
 /** Reads the tree that `main` gives to commander: one process instead of one per `--help`. */
 const listCommands = `
-  import { Command } from 'commander';
   const itemsOf = (command, path) => [
     'cli ' + path,
     ...command.aliases().map((alias) => 'cli ' + path.replace(/[^ ]+$/, alias)),
@@ -14,18 +12,20 @@ const listCommands = `
     ]),
     ...command.commands.flatMap((child) => itemsOf(child, path + ' ' + child.name())),
   ];
+  const { createProgram, main } = await import(pathToFileURL('dist/cli/main.js'));
+  // A bundle has its own copy of commander. Early releases don't export this function.
+  const Command = createProgram?.([], () => {}).constructor ?? (await import('commander')).Command;
   Command.prototype.parseAsync = async function () {
     report(itemsOf(this, this.name()));
   };
-  await (await import(pathToFileURL('dist/cli/main.js'))).main([]);`;
+  await main([]);`;
 
 /** Lists the subcommands of `fencepost`, their flags, and the environment variables. */
 export async function readCommandLineSurface(checkout: string): Promise<string[]> {
   // Some variables belong to no flag, such as the token that `run` passes to its command.
-  const folder = join(checkout, 'dist/cli');
-  const variables = readdirSync(folder, { recursive: true, encoding: 'utf8' })
-    .filter((name) => name.endsWith('.js'))
-    .flatMap((name) => readFileSync(join(folder, name), 'utf8').match(/\bFENCEPOST_\w+/g) ?? []);
+  const variables = readBuiltModules(checkout)
+    .filter(({ source }) => source.startsWith('src/cli/'))
+    .flatMap(({ code }) => code.match(/\bFENCEPOST_\w+/g) ?? []);
   const items = await runInCheckout(checkout, listCommands);
   return [...items, ...variables.map((name) => `env ${name}`)];
 }

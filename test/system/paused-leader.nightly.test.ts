@@ -1,9 +1,10 @@
-import { cp, mkdtemp, readFile, rm, symlink, writeFile } from 'node:fs/promises';
+import { cp, mkdtemp, rm, symlink } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { afterEach, expect, test } from 'vitest';
 import { limits } from '../../src/base/limits.ts';
 import { timing } from '../../src/base/timing.ts';
+import { changeBuild } from '../harness/built-code.ts';
 import type { PlainReply } from '../harness/connection.ts';
 import { monotonicMs } from '../harness/elapse.ts';
 import { eventually } from '../harness/eventually.ts';
@@ -11,7 +12,7 @@ import { untilInTime } from '../harness/in-time.ts';
 import { NodeGroup } from '../harness/node-group.ts';
 import { repositoryFolder } from '../harness/product.ts';
 import { mutants } from '../mutants/all-mutants.ts';
-import { applyEdit, compiledPath, type Edit } from '../mutants/mutant.ts';
+import { applyEdit, type Edit } from '../mutants/mutant.ts';
 
 /*
  * Pauses a leader while requests from a lock's owner are waiting in its sockets. Meanwhile, another
@@ -128,8 +129,7 @@ async function buildWith(edits: readonly Edit[]): Promise<string> {
   }
   await symlink(join(checkout, 'node_modules'), join(folder, 'node_modules'));
   for (const edit of edits) {
-    const file = join(folder, compiledPath(edit).replace(/^src/, 'dist'));
-    await writeFile(file, applyEdit(await readFile(file, 'utf8'), edit));
+    changeBuild({ checkout: folder, source: edit.file }, (code) => applyEdit(code, edit));
   }
   return folder;
 }

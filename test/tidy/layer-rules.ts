@@ -95,7 +95,7 @@ export const layers: Readonly<Record<string, Layer>> = {
       'commands',
       'keyspace/slot.ts',
       'dial',
-      'policies/doctor/owners.ts',
+      'policies/doctor/random-owners.ts',
       'policies/hooks.ts',
       'store',
       'recovery',
@@ -141,6 +141,41 @@ export const onlyTheTableLoadsFamilies: Rule = (file) => {
     .filter(({ target, isType }) => !isType && posix.dirname(target).startsWith('src/commands/'))
     .map(({ node, target }) => findingAt(file, node, `loads ${target}`));
 };
+
+const serverParts = ['level', 'pino', 'zod', 'src/server', 'src/commands', 'src/keyspace/lease.ts'];
+const otherActions = ['src/cli/locks/lock-list.ts', 'node:readline'];
+
+/** The folders, files and packages that a module must not load, even through other modules. */
+const unwantedByStart: Readonly<Record<string, readonly string[]>> = {
+  'src/cli/main.ts': [...serverParts, ...otherActions, 'src/cli/run', 'ioredis'],
+  'src/cli/locks/lock-actions.ts': [...serverParts, ...otherActions, 'src/cli/run'],
+  'src/cli/run/run.ts': [...serverParts, ...otherActions, 'ioredis'],
+  'src/cli/run/job-guard.ts': [...serverParts, 'src/client', 'commander'],
+  'src/cli/operate/serve.ts': ['ioredis', 'zod', 'src/http/app.ts'],
+};
+
+/** A command loads only the modules that it runs (DESIGN.md). */
+export function commandsLoadLittle(files: readonly SourceFile[]): Rule {
+  const byPath = new Map(files.map((file) => [file.path, file]));
+  return (start) => {
+    const unwanted = unwantedByStart[start.path];
+    if (unwanted === undefined) return [];
+    const findings: Finding[] = [];
+    const loaded = new Set([start]);
+    for (const file of loaded) {
+      for (const { node, specifier, isType } of importsOf(file)) {
+        if (isType || node.type === 'ImportExpression') continue;
+        const isLocal = specifier.startsWith('.');
+        const target = isLocal ? posix.join(posix.dirname(file.path), specifier) : specifier;
+        const next = byPath.get(target);
+        if (unwanted.some((place) => isWithin(target, place))) {
+          findings.push(findingAt(file, node, `makes ${start.path} load ${target}`));
+        } else if (next !== undefined) loaded.add(next);
+      }
+    }
+    return findings;
+  };
+}
 
 /** Pure folders import no packages and no Node.js modules (DESIGN.md). */
 export const pureFoldersImportNothingImpure: Rule = (file) => {

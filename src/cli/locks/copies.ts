@@ -4,7 +4,7 @@ import { forceCommand } from '../../base/pasted-commands.ts';
 import { quoted, ReplyError } from '../../client/errors.ts';
 import { type Call, databasesOf, ignoreReplyError } from '../../client/inspection.ts';
 import { lockInfoOf } from '../../client/lock-info.ts';
-import { looksRandom } from '../../policies/doctor/owners.ts';
+import { looksRandom } from '../../policies/doctor/random-owners.ts';
 import { writeError } from '../exit-codes.ts';
 import { formatTable, nameCell } from '../output.ts';
 import { type Context, callOf } from './action.ts';

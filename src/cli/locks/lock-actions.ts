@@ -26,12 +26,7 @@ import { databaseOf, explainMissing, findChosenDatabase } from './hints.ts';
 import { clientOf, eventCells } from './lock-events.ts';
 import { describeLock, lockHeads, lockRows } from './lock-views.ts';
 
-/* The commands for locks. `lock-commands.ts` defines their arguments and options. */
-
-export { run } from '../run/run.ts';
-export { force } from './force.ts';
-export { locks } from './lock-list.ts';
-export { watch } from './watch.ts';
+/* The short commands for locks. `lock-commands.ts` defines their arguments and options. */
 
 export const lock: Action = async (context, [name = ''], options) => {
   const { owner } = await acquire(context, name, options);

@@ -14,7 +14,7 @@ import { exitCodes, reportFailure, writeUsageError } from '../exit-codes.ts';
 import { Output } from '../output.ts';
 import type { Action, LockOptions, Shell } from './action.ts';
 
-type ActionName = keyof typeof import('./lock-actions.ts');
+type ActionName = keyof typeof import('./lock-actions.ts') | 'run' | 'force' | 'locks' | 'watch';
 
 /**
  * Adds the commands for locks to the `fencepost` command or to its interactive shell.
@@ -30,8 +30,7 @@ export function addLockCommands(
     const command = program.command(`${name} ${args}`).description(summary);
     command.configureOutput({ outputError: (text) => writeUsageError(withHint(name, text)) });
     return command.action(async () => {
-      const { [name]: action } = await import('./lock-actions.ts');
-      exit(await runAction(action, command, shell));
+      exit(await runAction(await loadAction(name, command.opts()), command, shell));
     });
   };
   // The shell remembers the owners.
@@ -140,6 +139,14 @@ export async function runAction(action: Action, command: Command, shell?: Shell)
     // This also stops extending a lock, so it expires unless the user extends or releases it.
     await client.close();
   }
+}
+
+async function loadAction(name: ActionName, options: LockOptions): Promise<Action> {
+  if (name === 'run') return (await import('../run/run.ts')).prepareRun(options);
+  if (name === 'force') return (await import('./force.ts')).force;
+  if (name === 'locks') return (await import('./lock-list.ts')).locks;
+  if (name === 'watch') return (await import('./watch.ts')).watch;
+  return (await import('./lock-actions.ts'))[name];
 }
 
 /** Explains a missing argument. */

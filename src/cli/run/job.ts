@@ -103,7 +103,8 @@ export class Job {
     const guard = spawn(process.execPath, [program, this.#id, `${this.#graceMs}`, firstLines], {
       stdio: ['pipe', 'pipe', 'ignore'],
       detached: true,
-      env: { ...process.env, NODE_OPTIONS: '' },
+      // Reading a system's certificates can take longer than the rest of the guard's start.
+      env: { ...process.env, NODE_OPTIONS: '', NODE_EXTRA_CA_CERTS: undefined },
     });
     this.#guard = guard;
     await new Promise((resolve, reject) => {

@@ -14,18 +14,31 @@ const forwardedSignals = ['SIGTERM', 'SIGINT', 'SIGHUP', 'SIGQUIT', 'SIGUSR1', '
 /**
  * `fencepost run`: runs a command while holding a lock.
  *
- * @returns the exit code of the command, but never 0 if the lock was lost before the command ended
+ * Starts the job's guard at once, so that it boots while this process loads the client. If the
+ * returned action is never called, the guard ends with this process.
  */
-export const run: Action = async (context, [name = '', ...words], options) => {
+export function prepareRun({ ttl, quiet }: LockOptions): Action {
   // Windows has no process groups to signal, and can't list the environments of processes.
   if (process.platform === 'win32') {
     const why = "it couldn't stop all processes of the command if the lock is lost";
     throw new FencepostError('BAD_OPTION', `'run' doesn't work on Windows: ${why}; use WSL`);
   }
+  const job = new Job(ttl, quiet);
+  // `run` reports this failure.
+  job.guarded.catch(() => {});
+  return (context, args, options) => run(job, context, args, options);
+}
+
+/** Returns the command's exit code, but never 0 if the lock was lost before the command ended. */
+async function run(
+  job: Job,
+  context: Context,
+  [name = '', ...words]: readonly string[],
+  options: LockOptions,
+): Promise<number> {
   const interrupted = new AbortController();
   let handleSignal = (signal: NodeJS.Signals): void => interrupted.abort(signal);
   for (const signal of forwardedSignals) process.on(signal, () => handleSignal(signal));
-  const job = new Job(options.ttl, options.quiet);
   try {
     await job.guarded;
     const lock = await acquireOrExplain({ ...context, signal: interrupted.signal }, name, options);
@@ -42,7 +55,7 @@ export const run: Action = async (context, [name = '', ...words], options) => {
   } finally {
     job.close();
   }
-};
+}
 
 /** Acquires the lock. If an outage may be the cause of a refusal, says so even with `--quiet`. */
 async function acquireOrExplain(

@@ -4,7 +4,8 @@ import type { CommittedState } from '../../keyspace/committed-state.ts';
 import { grantedAtMs, isAcquired } from '../../keyspace/grant.ts';
 import type { Lease } from '../../keyspace/lease.ts';
 import { findAcquirer, isSameClient, type Sender } from './client.ts';
-import { hasOwner, looksRandom, ownersOf } from './owners.ts';
+import { hasOwner, ownersOf } from './owners.ts';
+import { looksRandom } from './random-owners.ts';
 
 /*
  * A Redlock library with a database for each address stores one lock several times.

@@ -41,7 +41,8 @@ import {
 import { Lapses, type NewLapse } from './lapses.ts';
 import { MixedDatabases } from './mixed-databases.ts';
 import { decodeNote, encodeNote, type Note } from './note.ts';
-import { isCount, isExclusive, looksRandom, ownersOf } from './owners.ts';
+import { isCount, isExclusive, ownersOf } from './owners.ts';
+import { looksRandom } from './random-owners.ts';
 import { RecentRequests } from './recent-requests.ts';
 import { StuckLocks } from './stuck-locks.ts';
 import type { RedlockReport } from './wording.ts';

@@ -14,15 +14,8 @@ import type { Copies } from './copies.ts';
 import { type Habits, isRegular } from './habits.ts';
 import type { Lapse, Lapses } from './lapses.ts';
 import type { Note } from './note.ts';
-import {
-  hasOwner,
-  isCount,
-  isDeadline,
-  isKept,
-  looksLikeData,
-  looksRandom,
-  ownersOf,
-} from './owners.ts';
+import { hasOwner, isCount, isDeadline, isKept, looksLikeData, ownersOf } from './owners.ts';
+import { looksRandom } from './random-owners.ts';
 import type { RecentRequests } from './recent-requests.ts';
 import { Reporter } from './reporter.ts';
 import type { StuckLocks } from './stuck-locks.ts';

@@ -8,7 +8,8 @@ import { type Lease, leaseOf } from '../../keyspace/lease.ts';
 import { findAcquirer, isSameClient, type Sender } from './client.ts';
 import { GroupRates, groupOf } from './key-groups.ts';
 import type { Ending, LapseUpdate } from './note.ts';
-import { looksRandom, ownersOf } from './owners.ts';
+import { ownersOf } from './owners.ts';
+import { looksRandom } from './random-owners.ts';
 
 /** A lease that has ended without a release, so that its holder may still rely on it. */
 export interface Lapse {

@@ -4,24 +4,7 @@ import { isMinimumHold } from '../../base/minimum-hold.ts';
 import { collectionOf } from '../../keyspace/collections/packed.ts';
 import { grantedAtMs } from '../../keyspace/grant.ts';
 import { type Lease, NEVER } from '../../keyspace/lease.ts';
-
-const uuid = /[0-9a-f]{8}(?:-[0-9a-f]{4}){3}-[0-9a-f]{12}/i;
-
-/** Hexadecimal digits or Base64, as long as `limits.uniqueOwnerBytesMin`. */
-const longWord = /[A-Za-z0-9+/]{13,}/;
-
-/**
- * Returns whether a value looks like the random owner that a lock library creates, and not like
- * cached data or a constant such as `locked`.
- */
-export function looksRandom(value: ByteString): boolean {
-  const { length } = value;
-  if (length < limits.uniqueOwnerBytesMin || length > limits.randomOwnerBytesMax) return false;
-  if (/["{<\s]/.test(value)) return false;
-  if (uuid.test(value)) return true;
-  const word = longWord.exec(value)?.[0] ?? '';
-  return /[0-9]/.test(word) && /[a-z]/i.test(word);
-}
+import { looksRandom, mayContainRandom } from './random-owners.ts';
 
 /** JSON, XML, and the objects that PHP, Python, Ruby and Java serialize, or gzip compresses. */
 const dataStarts = ['{', '[', '<', 'a:', 'O:', '\x80', '\x04\b', '\xac\xed\0\x05s', '\x1f\x8b'];
@@ -66,7 +49,7 @@ export function ownersOf(lease: Lease): readonly ByteString[] {
   if (value.length > limits.lockBytesMax) return [];
   if (type === 'string') return [value];
   if (elements !== undefined || type === 'list' || type === 'holders') return [];
-  if (!uuid.test(value) && !longWord.test(value)) return [];
+  if (!mayContainRandom(value)) return [];
   const names = collectionOf(lease).slice();
   return names.map(({ name }) => name).filter(looksRandom);
 }

@@ -4,7 +4,8 @@ import { findAcquirer, isSameClient, isSameProcess } from './client.ts';
 import type { Examination } from './examination.ts';
 import { isRegular } from './habits.ts';
 import type { Lapse } from './lapses.ts';
-import { isNumber, looksRandom, ownersOf } from './owners.ts';
+import { isNumber, ownersOf } from './owners.ts';
+import { looksRandom } from './random-owners.ts';
 import type { Action } from './wording.ts';
 
 /** The lapse that a request seems to belong to. */

@@ -2,7 +2,7 @@ import fs from 'node:fs';
 import { join } from 'node:path';
 import { gunzipSync, gzipSync } from 'node:zlib';
 import { expect, onTestFinished, test } from 'vitest';
-import { openLevelState } from '../../../src/store/platform.ts';
+import { openLevelState } from '../../../src/store/level-state.ts';
 import { Connection } from '../../harness/connection.ts';
 import { NodeGroup } from '../../harness/node-group.ts';
 import { runMain } from '../../harness/run-main.ts';

@@ -1,0 +1,72 @@
+import fs from 'node:fs';
+import { SourceMap } from 'node:module';
+import { dirname, join, resolve } from 'node:path';
+import { expect, test } from 'vitest';
+import { getBuiltModule, readBuiltModules } from './harness/built-code.ts';
+import { repositoryFolder } from './harness/product.ts';
+import { runInCheckout } from './surface/run-in-checkout.ts';
+
+const root = repositoryFolder();
+const modules = readBuiltModules(root);
+const read = (path: string): string => fs.readFileSync(resolve(root, path), 'utf8');
+
+/** Returns the sources in a file of `dist`, and in the files that it loads at once. */
+function loadedBy(file: string): string {
+  const paths = new Set([join(root, 'dist', file)]);
+  for (const path of paths) {
+    for (const [, target = ''] of read(path).matchAll(/^import [^"]*"(\.[^"]+)"/gm)) {
+      paths.add(join(dirname(path), target));
+    }
+  }
+  return modules.flatMap(({ path, source }) => (paths.has(path) ? source : [])).join('\n');
+}
+
+test.each([
+  ['cli/main.js', /commander/, /ioredis\/|level\/|pino|zod|src\/server/],
+  ['cli/locks/lock-actions.js', /lock-views/, /level\/|pino|zod|src\/server|cli\/run/],
+  ['cli/run/run.js', /run\/job/, /ioredis\/|level\/|src\/server/],
+  ['cli/run/job-guard.js', /job-processes/, /node_modules|src\/client/],
+  ['cli/operate/serve.js', /classic-level/, /ioredis\/|zod/],
+])("the chunks of %s don't bring the code of other commands", (file, own, others) => {
+  expect(loadedBy(file)).toMatch(own);
+  expect(loadedBy(file)).not.toMatch(others);
+});
+
+test("the installers' check is a single file", () => {
+  expect(new Set(loadedBy('cli/setup/machine-check.js').split('\n')).size).toBe(1);
+});
+
+test('the paths that the restore script of 0.7.0 imports still work', async () => {
+  const code = `import { describeUsers, userDb } from './dist/commands/users/users.js';
+    import { readBackup } from './dist/recovery/restore.js';
+    report([describeUsers, userDb, readBackup].map((each) => typeof each));`;
+  expect(await runInCheckout(root, code)).toEqual(['function', 'number', 'function']);
+});
+
+test('a source map leads from a chunk to the line in src', () => {
+  const source = 'src/cli/run/job.ts';
+  const { path } = getBuiltModule(modules, source);
+  const lineIn = (file: string): number =>
+    read(file)
+      .split('\n')
+      .findIndex((line) => line.includes('function exitCodeOfSignal('));
+  const map = new SourceMap(JSON.parse(read(`${path}.map`)));
+  expect(map.findEntry(lineIn(path), 0)).toMatchObject({
+    originalSource: `../../${source}`,
+    originalLine: lineIn(source),
+  });
+});
+
+test('every package in the build has its licence there', () => {
+  const names = modules.flatMap(
+    ({ source }) => /.*node_modules\/((?:@[^/]+\/)?[^/]+)/.exec(source)?.[1] ?? [],
+  );
+  expect(names).toEqual(expect.arrayContaining(['@hono/zod-openapi', '@hono/zod-validator']));
+  const notices = read('dist/LICENSES.txt').split(/^======== /m);
+  for (const name of new Set(names)) {
+    expect(
+      notices.find((each) => each.startsWith(`${name} `)),
+      name,
+    ).toMatch(/copyright/i);
+  }
+});
