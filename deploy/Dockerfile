@@ -31,10 +31,12 @@ VOLUME /data
 # `--target test` stands in for Redis in Testcontainers; see docs/use/local-server.md.
 # It starts as root, and the server then switches to the owner of the data folder.
 FROM base AS test
+RUN apt-get update && apt-get install -y --no-install-recommends redis-tools \
+  && rm -rf /var/lib/apt/lists/*
 COPY deploy/test-image deploy/test-image
 RUN cd deploy/test-image && chmod 755 * \
   && ln -s "$PWD/redis-server.js" /usr/local/bin/redis-server \
-  && ln -s "$PWD/redis-cli.js" /usr/local/bin/redis-cli
+  && ln -s "$PWD/redis-cli.sh" /usr/local/bin/redis-cli
 ENV FENCEPOST_PORT=6379 FENCEPOST_PROTECTED_MODE=no
 WORKDIR /data
 EXPOSE 6379

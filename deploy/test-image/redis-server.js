@@ -14,8 +14,6 @@ import { Config, readSettings } from '../../dist/config/config.js';
 import { readConfigFile } from '../../dist/config/config-file.js';
 import { findSetting } from '../../dist/config/config-table.js';
 
-/** The server syncs every change, which is at least what any value of these options asks for. */
-const fulfilledOptions = ['save', 'appendfsync'];
 const readyPollMs = 10;
 
 // The server keeps running even if it can no longer write its log.
@@ -52,15 +50,13 @@ function readOptions(args) {
   const text = args.map((arg) => (arg.startsWith('--') ? `\n${arg}` : quoteText(arg))).join(' ');
   const readFile = (path) => (path === source ? text.trimStart() : readFileSync(path));
   const { values, ignored } = readConfigFile(source, readFile);
-  const refused = [...ignored].filter((name) => !fulfilledOptions.includes(name));
-  if (refused.length > 0) throw new BadOptionsError(refused.map(refusalOf));
+  if (ignored.has('unixsocket') && values.get('port') === '0' && !Number(values.get('tls-port'))) {
+    throw new BadOptionsError(['--unixsocket is not supported; choose another port than 0']);
+  }
+  if (ignored.size > 0) {
+    console.log(`# Ignoring options that have no meaning here: ${[...ignored].join(', ')}`);
+  }
   return values;
-}
-
-function refusalOf(name) {
-  const fixed = findSetting(name)?.initial;
-  const problem = fixed === undefined ? 'is not supported' : `can only be '${fixed}'`;
-  return `--${name} ${problem}; remove this option`;
 }
 
 /** A test may mount a folder of any user, and must be able to delete the server's files later. */

@@ -1,4 +1,4 @@
-import { spawn } from 'node:child_process';
+import { spawn, spawnSync } from 'node:child_process';
 import { once } from 'node:events';
 import fs from 'node:fs';
 import { tmpdir } from 'node:os';
@@ -7,6 +7,7 @@ import { beforeEach, expect, onTestFinished, test } from 'vitest';
 import { exitCodes } from '../../src/cli/exit-codes.ts';
 import { findFreePort } from '../harness/free-port.ts';
 import { productEnvironment, repositoryFolder } from '../harness/product.ts';
+import { lacks } from '../harness/requirements.ts';
 
 /* Runs the test image's entry point with the arguments that Testcontainers' modules pass. */
 
@@ -15,12 +16,16 @@ const warning = 'open to everyone';
 let folder: string;
 let port: number;
 
-beforeEach(async () => {
+beforeEach(async ({ skip }) => {
+  skip(lacks('redis-cli'));
   folder = fs.mkdtempSync(join(tmpdir(), 'fencepost-image-'));
   port = await findFreePort();
-  for (const name of ['redis-server', 'redis-cli']) {
-    fs.symlinkSync(join(programs, `${name}.js`), join(folder, name));
-  }
+  fs.symlinkSync(join(programs, 'redis-server.js'), join(folder, 'redis-server'));
+  // On this machine, the real program may be in another folder than on Debian.
+  const real = spawnSync('sh', ['-c', 'command -v redis-cli'], { encoding: 'utf8' }).stdout.trim();
+  const script = fs.readFileSync(join(programs, 'redis-cli.sh'), 'utf8');
+  const moved = script.replace('/usr/bin/redis-cli', `'${real}'`);
+  fs.writeFileSync(join(folder, 'redis-cli'), moved, { mode: 0o755 });
   onTestFinished(() => fs.rmSync(folder, { recursive: true }));
 });
 
@@ -38,31 +43,41 @@ test('a password closes the server, and the probe without one still succeeds', a
   const server = await startServer('redis-server', ...options);
   expect(server.output()).not.toContain(warning);
   expect(await cli('ping')).toEqual({ code: 0, output: expect.stringMatching(/^NOAUTH/) });
-  expect(await cli('-a secret', 'ping')).toEqual({ code: 0, output: 'PONG\n' });
+  expect(await cli('-a', 'wrong', 'ping')).toMatchObject({ code: 0 });
+  for (const login of [
+    ['-a secret'],
+    ['--raw', '-h', '127.0.0.1', `-p${port}`, '-asecret', '--'],
+    ['-a', 'secret', '--no-auth-warning', '-n', '1'],
+    ['--pass', 'secret'],
+    ['-u', `redis://default:secret@127.0.0.1:${port}`],
+  ]) {
+    expect(await cli(...login, 'ping'), login.join()).toEqual({ code: 0, output: 'PONG\n' });
+  }
+  expect(await cli('-a secret', 'echo', '-a $b')).toEqual({ code: 0, output: '-a $b\n' });
+  const loader = start('redis-cli', '-a', 'secret');
+  loader.child.stdin.end('SET n 1\nINCR n\n');
+  expect(await loader.exited).toEqual({ code: 0, output: 'OK\n2\n' });
+  expect(await cli('-a secret', 'shutdown')).toEqual({ code: 0, output: '' });
 });
 
 test("a file overrides the image's variables, and an option overrides the file", async () => {
   fs.writeFileSync(join(folder, 'redis.conf'), 'protected-mode yes\ntimeout 100\nhz 20\n');
-  const server = await startServer('redis.conf', '--timeout', '200');
+  const ignored = ['--appendonly', 'no', '--maxmemory-policy', 'allkeys-lru'];
+  const server = await startServer('redis.conf', '--timeout', '200', ...ignored);
+  expect(server.output()).toMatch(/Ignoring .* appendonly, maxmemory-policy\n/);
   const { output } = await cli('CONFIG', 'GET', 'protected-mode', 'timeout');
   expect(output).toBe('protected-mode\nyes\ntimeout\n200\n');
   expect(server.output()).not.toContain(warning);
   expect(server.output()).toMatch(/ignoring .* hz/);
 });
 
-test('the server refuses each option that it cannot honour', async () => {
-  const { code, output } = await start('--appendonly', 'no', '--loadmodule', 'json.so').exited;
-  expect(code).toBe(exitCodes.usage);
-  expect(output).toMatch(/--appendonly can only be 'yes'.*\n.*--loadmodule is not supported/);
-});
-
 test.each([
-  ['a script file', ['--eval', 'script.lua']],
-  ['commands on standard input', []],
-  ['a subscription', ['subscribe', 'news']],
-])('redis-cli refuses %s', async (_, args) => {
-  const output = expect.stringContaining('Use a client library');
-  expect(await cli(...args)).toEqual({ code: 1, output });
+  ['--replicaof 127.0.0.1 1 --apendonly no', /'replicaof' is not supported.*\n.*'apendonly'/],
+  ['--port 0 --unixsocket redis.sock', /--unixsocket is not supported/],
+])('the server refuses %s, as it does in a file', async (options, reason) => {
+  const { code, output } = await start(...options.split(' ')).exited;
+  expect(code).toBe(exitCodes.usage);
+  expect(output).toMatch(reason);
 });
 
 async function startServer(...args: string[]) {

@@ -9,7 +9,7 @@ main() {
   exec 9> lock
   flock 9
   cmp -s {"$checkout",packages}/package-lock.json || rm -f packages.done
-  for step in tools debian kernel disk packages; do
+  for step in tools debian kernel disk packages mirror; do
     [ ! -e "$step.done" ] || continue
     echo "guests: building $step, see $PWD/$step.log"
     "$step" > "$step.log" 2>&1
@@ -97,6 +97,24 @@ packages() {
   (cd packages && npm ci --ignore-scripts --cache root/.npm)
   rm -r packages/node_modules
   printf 'offline=true\nregistry=%s\n' "$(npm config get registry)" > packages/root/.npmrc
+}
+
+# The test image installs redis-tools. These files give `slim` a source of packages on its own disk.
+mirror() {
+  rm -rf mirror downloader
+  cp -a slim downloader
+  TMPDIR=/tmp chroot downloader sh -ec 'apt-get update
+    apt-get install -y --no-install-recommends --download-only redis-tools'
+  mkdir -p mirror/{etc/apt,srv/debs}
+  for deb in downloader/var/cache/apt/archives/*.deb; do
+    name=$(dpkg-deb --field "$deb" Package).deb
+    cp "$deb" "mirror/srv/debs/$name"
+    dpkg-deb --field "$deb"
+    printf 'Filename: ./%s\nSize: %s\nSHA256: %.64s\n\n' \
+      "$name" "$(stat -c %s "$deb")" "$(sha256sum < "$deb")"
+  done > mirror/srv/debs/Packages
+  echo 'deb [trusted=yes] file:/srv/debs ./' > mirror/etc/apt/sources.list
+  rm -r downloader
 }
 
 add_node() {

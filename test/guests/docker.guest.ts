@@ -24,7 +24,8 @@ test('the guest has Docker, a base image and a clone', async () => {
   const advice = `run "npm ci" in ${testcontainers}`;
   expect(existsSync(`${testcontainers}/node_modules`), advice).toBe(true);
   await guest.boot();
-  await shell(`tar -cf slim.tar -C ${paths.slim} .`);
+  await shell(`tar -cf slim.tar -C ${paths.slim} --exclude ./etc/apt/sources.list .
+    tar -rf slim.tar -C ${paths.cache}/mirror ./etc/apt/sources.list ./srv/debs`);
   await shell(
     `git ls-files -z --cached --others --exclude-standard |
       tar -cf ${paths.run}/clone.tar --null --ignore-failed-read -T -`,
@@ -91,8 +92,9 @@ test("the manual's test takes a lock through the Redis module of Testcontainers"
 });
 
 test("the test image answers .NET's probe, doesn't serve as root, and stops cleanly", async () => {
-  await inClone('docker run --detach --name probed fencepost-test');
+  await inClone('docker run --detach --name probed fencepost-test --appendonly no');
   await expect.poll(() => inClone('docker exec probed redis-cli ping'), rarely).toBe('PONG\n');
+  expect(await inClone('docker exec probed redis-cli -n 1 incr probes')).toBe('1\n');
   expect(await inClone('docker exec probed cat /proc/1/status')).toMatch(/^Uid:\s1000\s/m);
   await inClone('docker stop probed');
   expect(await inClone('docker wait probed; docker rm probed')).toBe('0\nprobed\n');
