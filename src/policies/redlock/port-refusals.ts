@@ -43,8 +43,8 @@ export const OWNER_NOT_NAMED = ownError(
 
 export const STAYS_TAKEN = ownError(
   'unsupported',
-  "ERR on the Redlock port, a value that has replaced a list's lease stays until that lease would " +
-    `have ended; replace the lease in a script that compares its owner, or ${USE_DATABASES}`,
+  "ERR on the Redlock port, a value that has replaced a list's lease stays until that lease " +
+    `would have ended; replace it in a script that compares the owner, or ${USE_DATABASES}`,
 );
 
 export const FLUSHES_LIST = ownError(
