@@ -1,16 +1,16 @@
-import { Duplex } from 'node:stream';
 import RedisParser from 'redis-parser';
+import type { ByteString } from '../base/byte-string.ts';
 import { decodeText } from '../base/lossless-text.ts';
 import { withDeniedNames } from '../client/denials.ts';
 import { replyErrorOf } from '../client/errors.ts';
-import { encodeRequest } from '../client/request.ts';
+import { wordBytesOf } from '../client/request.ts';
 
 /** The server closed the connection without a reply, for example because it is stopping. */
 export class ConnectionClosedError extends Error {
   override readonly name = 'ConnectionClosedError';
 }
 
-/** Shared, because every connection closes, and creating an error is slow. */
+/** Shared, because creating an error is slow. */
 const CLOSED = new ConnectionClosedError('the server closed the connection');
 
 interface Request {
@@ -18,9 +18,22 @@ interface Request {
   readonly reject: (failure: Error) => void;
 }
 
+/** The server's end of a connection. */
+export interface ServerEnd {
+  submit(args: ByteString[]): void;
+  close(reason: 'closed by the client'): void;
+}
+
+/** The end of a connection to which the server writes. */
+export interface ClientEnd {
+  /** @param text whole replies in RESP2 */
+  receive(text: ByteString): void;
+  close(): void;
+}
+
 interface ConnectionOptions {
-  /** Passes the stream to the server, which reads requests from it and writes replies. */
-  readonly accept: (stream: Duplex) => void;
+  /** Opens a session. Returns undefined if the server refuses, after it has written any reason. */
+  readonly accept: (client: ClientEnd) => ServerEnd | undefined;
   /** Commands that must succeed before any other, for example to log in. */
   readonly setup: readonly (readonly (string | number)[])[];
   /** The user to name in a refusal; undefined to ask the server. */
@@ -32,53 +45,24 @@ interface ConnectionOptions {
 /**
  * A client connection within this process. Each HTTP request that runs commands has its own, so the
  * server authenticates, queues, limits and cancels these commands like those of any other client.
- * Arguments and replies are lossless text.
+ * Nothing carries over to the next request on the same socket. Arguments and replies are lossless
+ * text.
  */
-export class Connection {
-  /** Resolves when the connection has closed. */
-  readonly closed: Promise<void>;
+export class Connection implements ClientEnd {
   /** Resolves when the commands of `setup` have succeeded. */
   readonly ready: Promise<unknown>;
-  readonly #stream: Duplex;
-  readonly #user: string | undefined;
+  onClose: (() => void) | undefined;
+  readonly #options: ConnectionOptions;
   readonly #requests: Request[] = [];
-  /** Why the connection can't be used. */
-  #failure: Error | undefined;
+  /** Undefined once the connection has closed. */
+  #server: ServerEnd | undefined;
+  #failure: Error = CLOSED;
+  #isReady = false;
 
-  constructor({ accept, setup, user, onMessage }: ConnectionOptions) {
-    this.#user = user;
-    const parser = new RedisParser({
-      returnBuffers: true,
-      returnReply: (bytes) => {
-        const reply = decodeReply(bytes);
-        const [kind, , message] = Array.isArray(reply) ? reply : [];
-        if (onMessage !== undefined && kind === 'message') onMessage(message);
-        else this.#requests.shift()?.resolve(reply);
-      },
-      returnError: ({ message }) => {
-        const failure = replyErrorOf(message);
-        const request = this.#requests.shift();
-        // The server refuses a connection with an error, before it reads any request.
-        if (request === undefined) this.#failure = failure;
-        else request.reject(failure);
-      },
-    });
-    this.#stream = new Duplex({
-      read: () => {},
-      write: (chunk, _encoding, done) => {
-        parser.execute(chunk);
-        done();
-      },
-    });
-    this.closed = new Promise((resolve) => {
-      this.#stream.on('close', () => {
-        this.#failure ??= CLOSED;
-        for (const { reject } of this.#requests.splice(0)) reject(this.#failure);
-        resolve();
-      });
-    });
-    accept(this.#stream);
-    this.ready = Promise.all(setup.map((command) => this.#send(command)));
+  constructor(options: ConnectionOptions) {
+    this.#options = options;
+    this.#server = options.accept(this);
+    this.ready = this.#setUp();
     this.ready.catch(() => {});
   }
 
@@ -89,30 +73,66 @@ export class Connection {
    * @throws ConnectionClosedError
    */
   async call(...args: readonly (string | number)[]): Promise<unknown> {
-    await this.ready;
+    if (!this.#isReady) await this.ready;
     try {
       return await this.#send(args);
     } catch (failure) {
       const send = (question: typeof args) => this.#send(question);
-      throw await withDeniedNames(failure, args, { user: this.#user, send });
+      throw await withDeniedNames(failure, args, { user: this.#options.user, send });
+    }
+  }
+
+  receive(text: ByteString): void {
+    const { onMessage } = this.#options;
+    for (const reply of parseReplies(text)) {
+      if (reply instanceof Error) {
+        const failure = replyErrorOf(reply.message);
+        // The server refuses a connection with an error, before it reads any request.
+        if (this.#requests.length === 0) this.#failure = failure;
+        this.#requests.shift()?.reject(failure);
+      } else if (onMessage && Array.isArray(reply) && reply[0] === 'message') onMessage(reply[2]);
+      else this.#requests.shift()?.resolve(reply);
     }
   }
 
   /** Closes the connection, which cancels a command that waits. */
   close(): void {
-    this.#stream.destroy();
+    const server = this.#server;
+    if (server === undefined) return;
+    this.#server = undefined;
+    server.close('closed by the client');
+    for (const { reject } of this.#requests.splice(0)) reject(this.#failure);
+    this.onClose?.();
+  }
+
+  async #setUp(): Promise<void> {
+    for (const command of this.#options.setup) await this.#send(command);
+    this.#isReady = true;
   }
 
   #send(args: readonly (string | number)[]): Promise<unknown> {
-    const reply = new Promise<unknown>((resolve, reject) => {
-      if (this.#failure !== undefined) return reject(this.#failure);
+    const server = this.#server;
+    if (server === undefined) return Promise.reject(this.#failure);
+    return new Promise((resolve, reject) => {
       this.#requests.push({ resolve, reject });
-      this.#stream.push(encodeRequest(args));
+      server.submit(args.map(wordBytesOf));
     });
-    // The caller may no longer need the reply.
-    reply.catch(() => {});
-    return reply;
   }
+}
+
+let parsed: unknown[] = [];
+
+/** The server writes only whole replies, so all connections can share a parser. */
+const parser = new RedisParser({
+  returnBuffers: true,
+  returnReply: (reply) => parsed.push(decodeReply(reply)),
+  returnError: (failure) => parsed.push(failure),
+});
+
+function parseReplies(text: ByteString): readonly unknown[] {
+  parsed = [];
+  parser.execute(Buffer.from(text, 'latin1'));
+  return parsed;
 }
 
 function decodeReply(reply: unknown): unknown {

@@ -100,7 +100,7 @@ async function openSource(
   const tracker = open((names) =>
     Array.isArray(names) ? changes.add(names) : changes.addUnknown(events.names),
   );
-  for (const { closed } of [reader, tracker]) void closed.then(() => changes.end());
+  for (const connection of [reader, tracker]) connection.onClose = () => changes.end();
   const id = Number(await tracker.call('CLIENT', 'ID'));
   await tracker.call(...trackingCommand(pattern, id));
   await tracker.call('SUBSCRIBE', changeChannel);

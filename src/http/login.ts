@@ -19,7 +19,7 @@ export function connect(
   // Over TLS, the server may take the user from the client's certificate.
   const anonymousUser = 'encrypted' in env.incoming.socket ? undefined : 'default';
   const connection = new Connection({
-    accept: (stream) => backend.connect(stream, env.incoming.socket),
+    accept: (client) => backend.connect(client, env.incoming.socket),
     setup: [
       ...(credentials === undefined ? [] : [['AUTH', ...credentials]]),
       ...(db === undefined ? [] : [['SELECT', db]]),
@@ -29,7 +29,7 @@ export function connect(
   });
   if (req.method === 'DELETE') return connection;
   // `req.raw.signal` reports the same event, but an `AbortSignal` is slow to create.
-  env.outgoing.once('close', () => connection.close());
+  env.outgoing.on('close', () => connection.close());
   if (env.incoming.socket.destroyed) connection.close();
   return connection;
 }

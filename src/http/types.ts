@@ -1,8 +1,7 @@
 import type { Socket } from 'node:net';
-import type { Duplex } from 'node:stream';
 import type { HttpBindings } from '@hono/node-server';
 import type { OpenAPIHono } from '@hono/zod-openapi';
-import type { Connection } from './connection.ts';
+import type { ClientEnd, Connection, ServerEnd } from './connection.ts';
 
 /** What the HTTP port needs from the server. */
 export interface Backend {
@@ -11,7 +10,7 @@ export interface Backend {
    *
    * @param socket the connection of the HTTP client, whose address it gets
    */
-  readonly connect: (stream: Duplex, socket: Socket) => void;
+  readonly connect: (client: ClientEnd, socket: Socket) => ServerEnd | undefined;
   /** Returns whether clients need no password. */
   readonly isOpen: () => boolean;
   /** Reports a request that got status 503 from the HTTP port itself, not from a command. */

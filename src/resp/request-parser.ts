@@ -50,6 +50,11 @@ const TLS_MAJOR_VERSION = 0x03;
  */
 export const argumentOverheadBytes = 24;
 
+/** Returns the memory use of a parsed request. */
+export function requestBytesOf(args: readonly ByteString[]): number {
+  return args.reduce((sum, { length }) => sum + length + argumentOverheadBytes, 0);
+}
+
 /** Returned if no length could be read. */
 const NO_LENGTH = Number.MIN_SAFE_INTEGER;
 
@@ -94,6 +99,8 @@ export class RequestParser {
   #args: ByteString[] = noArgs;
   #argCount = 0;
   #argsBytes = 0;
+  /** The requests of `add`. */
+  #added: ByteString[][] | undefined;
   /** Set while the parser skips a request. */
   #excess: Excess | undefined;
   #skippedBytes = 0;
@@ -162,6 +169,13 @@ export class RequestParser {
     else this.#append(more);
   }
 
+  /** Adds a request that needs no parsing. A parser gets either these or data, never both. */
+  add(args: ByteString[]): void {
+    this.#added ??= [];
+    this.#added.push(args);
+    this.#argsBytes += requestBytesOf(args);
+  }
+
   /** Copies the data that hasn't been parsed yet, so that the caller can reuse its buffer. */
   keepRest(): void {
     if (!this.#borrowed) return;
@@ -171,6 +185,11 @@ export class RequestParser {
 
   /** Returns the next request, or undefined if it is incomplete or invalid. */
   next(): ByteString[] | undefined {
+    if (this.#added !== undefined) {
+      const added = this.#added.shift();
+      this.#argsBytes -= requestBytesOf(added ?? noArgs);
+      return added;
+    }
     const args = this.#readRequest();
     if (this.#position === this.#end) this.#begin(nothing, 0);
     return args;

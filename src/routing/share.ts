@@ -38,8 +38,8 @@ export class Share {
   /** Whether the client has ended its side. It may have closed the connection, or still read. */
   hasInputEnded = false;
   isClosed = false;
-  /** Whether the HTTP client has disconnected for which this connection runs commands. */
-  isRemoteClosed = false;
+  /** The socket of the HTTP client for which this connection runs commands. */
+  remoteSocket: { readonly destroyed: boolean } | undefined;
   /** The earliest time at which the command that is being dispatched may have reached the node. */
   earliestMs = 0;
   readonly isOwnDelay: ShareOwner['isOwnDelay'];
@@ -64,7 +64,7 @@ export class Share {
   }
 
   get hasHungUp(): boolean {
-    return this.hasInputEnded || this.isClosed || this.isRemoteClosed;
+    return this.hasInputEnded || this.isClosed || this.remoteSocket?.destroyed === true;
   }
 
   /** Whether a request waits for an election, so that later ones may have to wait too. */

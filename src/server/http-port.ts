@@ -137,8 +137,7 @@ export class HttpPort {
       };
     }
     this.#backend = {
-      connect: (stream, socket) =>
-        listener.connect(stream, socket, { earliestMs: earliestMs.get(socket) }),
+      connect: (client, socket) => listener.connect(client, socket, earliestMs.get(socket)),
       isOpen: () => listener.isOpen,
       onBusy: ({ remoteAddress = '', remotePort }, request) =>
         listener.observer.httpBusy({ ...request, client: textOf(remoteAddress, remotePort) }),
@@ -243,7 +242,7 @@ const portMax = 65_535;
 
 function unavailable(reason: string): Backend {
   return {
-    connect: (stream) => stream.end(encodeReply(error(`TRYAGAIN ${reason}`), 2)),
+    connect: (client) => void client.receive(encodeReply(error(`TRYAGAIN ${reason}`), 2)),
     isOpen: () => false,
     checks: () => ({ server: reason }),
     metrics: async () => '',

@@ -6,6 +6,7 @@ import {
   type ConnectionServices,
 } from '../connection/connection.ts';
 import type { Socket } from '../connection/replies.ts';
+import type { ClientEnd } from '../http/connection.ts';
 import { isTimeout } from './keep-alive.ts';
 
 /**
@@ -73,5 +74,32 @@ class StreamSocket implements Socket {
 
   destroy(): void {
     this.#stream.destroy();
+  }
+}
+
+/** Writes to a client in this process, which reads at once, and sends few requests at a time. */
+export class InternalSocket implements Socket {
+  readonly unsentBytes = 0;
+  readonly #client: ClientEnd;
+
+  constructor(client: ClientEnd) {
+    this.#client = client;
+  }
+
+  write(text: ByteString): boolean {
+    this.#client.receive(text);
+    return true;
+  }
+
+  pause(): void {}
+
+  resume(): void {}
+
+  end(onSent: () => void): void {
+    queueMicrotask(onSent);
+  }
+
+  destroy(): void {
+    this.#client.close();
   }
 }

@@ -1,6 +1,5 @@
 import { once } from 'node:events';
 import { type AddressInfo, connect, type Socket } from 'node:net';
-import type { Duplex } from 'node:stream';
 import { afterEach, beforeEach, expect, test, vi } from 'vitest';
 import { createApp } from '../../src/http/app.ts';
 import { HttpServer } from '../../src/http/http-server.ts';
@@ -12,7 +11,7 @@ vi.mock('../../src/base/limits.ts', async (load) => {
 });
 
 /** The commands in progress. */
-let commands: Duplex[];
+let commands: unknown[];
 /** The reply to each command; undefined if clients have to wait. */
 let reply: string | undefined;
 let server: HttpServer;
@@ -21,10 +20,12 @@ let clients: Socket[];
 beforeEach(async () => {
   [commands, clients, reply] = [[], [], undefined];
   const backend: Backend = {
-    connect: (stream) => {
-      commands.push(stream);
-      stream.on('data', () => reply !== undefined && stream.write(reply));
-      stream.on('close', () => commands.splice(commands.indexOf(stream), 1));
+    connect: (client) => {
+      commands.push(client);
+      return {
+        submit: () => reply !== undefined && client.receive(reply),
+        close: () => commands.splice(commands.indexOf(client), 1),
+      };
     },
     isOpen: () => true,
     checks: () => ({}),

@@ -98,8 +98,10 @@ test.each(['\xff\x00', 'base64:not base64'])(
 
 test('after a change of leader, every request has the type 101', async () => {
   const backend: Backend = {
-    connect: (stream) =>
-      stream.on('data', () => stream.write('-UNCERTAIN the leader was lost\r\n')),
+    connect: (client) => ({
+      submit: () => client.receive('-UNCERTAIN the leader was lost\r\n'),
+      close: () => {},
+    }),
     isOpen: () => true,
     checks: () => ({}),
     metrics: async () => '',

@@ -1,6 +1,5 @@
 import { once } from 'node:events';
 import { connect, createServer, type Socket } from 'node:net';
-import { duplexPair } from 'node:stream';
 import { afterEach, describe, expect, test } from 'vitest';
 import { FencepostError } from '../../src/base/errors.ts';
 import { limits } from '../../src/base/limits.ts';
@@ -128,8 +127,7 @@ describe('a listener', () => {
     const listener = await listen(server, { timeoutSeconds: 1 });
     const socket = dial(listener);
     await exchange(socket, 'PING');
-    const [stream] = duplexPair();
-    listener.connect(stream, socket);
+    listener.connect({ receive: () => {}, close: () => {} }, socket);
     expect(server.registry.size).toBe(2);
     server.wallMs += 2_000;
     await readToEnd(socket);
