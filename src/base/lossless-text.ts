@@ -8,6 +8,7 @@ import type { ByteString } from './byte-string.ts';
 
 /** Decodes bytes, or a byte string, without loss. */
 export function decodeText(bytes: Buffer | ByteString): string {
+  if (typeof bytes === 'string' && !/[\x80-\uffff]/.test(bytes)) return bytes;
   const buffer = typeof bytes === 'string' ? Buffer.from(bytes, 'latin1') : bytes;
   const text = buffer.toString('utf8');
   if (!text.includes('\ufffd')) return text;

@@ -8,11 +8,10 @@ import type { Env } from './types.ts';
  */
 
 /** @throws Problem if another site makes the browser send the request */
-export function refuseOtherSites({ req }: Context<Env>): void {
-  const site = req.header('sec-fetch-site');
+export function refuseOtherSites({ req, env }: Context<Env>): void {
+  const { 'sec-fetch-site': site, origin } = env.incoming.headers;
   if (site === undefined) {
     // Browsers send this header only to trustworthy origins, but `Origin` with every change.
-    const origin = req.header('origin');
     if (origin === undefined || hostOf(origin) === hostOf(req.url)) return;
   } else {
     const isLink = req.method === 'GET' && req.header('sec-fetch-mode') === 'navigate';

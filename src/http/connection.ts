@@ -31,11 +31,13 @@ export interface ClientEnd {
   close(): void;
 }
 
-interface ConnectionOptions {
+export interface ConnectionOptions {
   /** Opens a session. Returns undefined if the server refuses, after it has written any reason. */
   readonly accept: (client: ClientEnd) => ServerEnd | undefined;
   /** Commands that must succeed before any other, for example to log in. */
   readonly setup: readonly (readonly (string | number)[])[];
+  /** Called after `setup`. If it throws, so does every command. */
+  readonly onLogin?: (() => void) | undefined;
   /** The user to name in a refusal; undefined to ask the server. */
   readonly user?: string | undefined;
   /** Receives messages of the channels that the connection subscribes to. */
@@ -107,6 +109,7 @@ export class Connection implements ClientEnd {
 
   async #setUp(): Promise<void> {
     for (const command of this.#options.setup) await this.#send(command);
+    this.#options.onLogin?.();
     this.#isReady = true;
   }
 

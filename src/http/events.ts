@@ -57,7 +57,7 @@ export function addEventRoute(app: App, backend: () => Backend, admission: Admis
     c.env.incoming.socket.setTimeout(limits.httpEventTimeoutMs);
     const connections: Connection[] = [];
     const open = (onMessage?: (message: unknown) => void): Connection => {
-      const connection = connect(c, backend(), onMessage);
+      const connection = connect(c, backend(), { onMessage });
       connections.push(connection);
       return connection;
     };

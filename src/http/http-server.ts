@@ -85,7 +85,7 @@ export class HttpServer extends Server {
     if (current.length === 2) return void socket.destroy();
     this.#responses.delete(socket);
     this.#responses.set(socket, [...current, response]);
-    request.url = request.url?.replace(lockPath, acceptableName);
+    if (/[%\\]/.test(request.url ?? '')) request.url = request.url?.replace(lockPath, acceptableName);
     // A release also runs after its client has left. A closed socket keeps the addresses once read.
     const isRelease = request.method === 'DELETE' && socket.remoteAddress !== undefined;
     this.schedule(() => {
@@ -144,7 +144,7 @@ function refuseBursts(socket: Socket): void {
   });
 }
 
-const headersEnd = '\r\n\r\n';
+const headersEnd = Buffer.from('\r\n\r\n');
 
 /** One would be enough, but the body of a request can contain empty lines too. */
 const requestsPerChunkMax = 4;

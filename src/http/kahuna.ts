@@ -1,7 +1,7 @@
 import { createRoute, OpenAPIHono, z } from '@hono/zod-openapi';
 import { decodeText, encodeText, isBinary } from '../base/lossless-text.ts';
 import { lockInfoOf } from '../client/lock-info.ts';
-import { checkFields } from './fields.ts';
+import { addFrequentRoute } from './fields.ts';
 import { query } from './locks.ts';
 import { findProblem, Problem, problemOf, respond } from './problem.ts';
 import { json } from './schemas.ts';
@@ -112,13 +112,12 @@ export function addKahunaRoutes(app: App): void {
         401: problemOf('The client has to log in'),
       },
     });
-    checkFields(kahuna, [route]);
-    kahuna.openapi(route, async (c) => {
+    addFrequentRoute(kahuna, route, async (c) => {
       const { resource, owner, lockId, expiresMs, durability } = c.req.valid('json');
       const encoded = owner ?? lockId ?? '';
       if (encoded === '' && name !== 'get-info') throw new Problem(400, 'the owner is missing');
       const result = await action({
-        call: c.var.call,
+        call: c.get('call'),
         resource,
         owners: ownersOf(encoded),
         expiresMs: Math.ceil(expiresMs),

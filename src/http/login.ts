@@ -1,7 +1,7 @@
 import type { Context } from 'hono';
 import { decodeText, isBinary } from '../base/lossless-text.ts';
 import { findLoginUser } from '../client/denials.ts';
-import { Connection } from './connection.ts';
+import { Connection, type ConnectionOptions } from './connection.ts';
 import { Problem } from './problem.ts';
 import type { Backend, Env } from './types.ts';
 
@@ -12,7 +12,7 @@ import type { Backend, Env } from './types.ts';
 export function connect(
   { env, req }: Context<Env>,
   backend: Backend,
-  onMessage?: (message: unknown) => void,
+  { onLogin, onMessage }: Pick<ConnectionOptions, 'onLogin' | 'onMessage'> = {},
 ): Connection {
   const credentials = credentialsOf(req.header('authorization'));
   const db = req.query('db');
@@ -25,6 +25,7 @@ export function connect(
       ...(db === undefined ? [] : [['SELECT', db]]),
     ],
     user: credentials === undefined ? anonymousUser : findLoginUser(['AUTH', ...credentials]),
+    onLogin,
     onMessage,
   });
   if (req.method === 'DELETE') return connection;
@@ -45,7 +46,7 @@ function credentialsOf(header: string | undefined): readonly [string, string] | 
   if (!isBasic && scheme.toLowerCase() !== 'bearer') {
     throw new Problem(401, 'the authorization must be Basic or Bearer');
   }
-  const decoded = decodeText(Buffer.from(value, isBasic ? 'base64' : 'latin1'));
+  const decoded = decodeText(isBasic ? Buffer.from(value, 'base64') : value);
   // curl sends a header as UTF-8, `fetch` and Python as Latin-1.
   const text = !isBasic && isBinary(decoded) ? value : decoded;
   const colon = text.indexOf(':');

@@ -26,8 +26,8 @@ const lockPath = /^\/v1\/locks\/[^/?#]+(\/(waiters|history|force))?(?=[?#]|$)/;
 export function pathOf(request: Request, options?: { env?: object }): string {
   const incoming: unknown = Reflect.get(options?.env ?? {}, 'incoming');
   const sent = (incoming instanceof IncomingMessage && incoming.url) || '';
-  const [path] = lockPath.exec(sent) ?? lockPath.exec(new URL(request.url).pathname) ?? [];
-  return path ?? getPath(request);
+  const match = lockPath.exec(sent) ?? lockPath.exec(new URL(request.url).pathname);
+  return match?.[0] ?? getPath(request);
 }
 
 /**
@@ -37,7 +37,7 @@ export function pathOf(request: Request, options?: { env?: object }): string {
  * @throws Problem if the path and the query name different locks
  */
 export function nameOf(c: Context<Env>): string {
-  const inPath = decodePercents(c.req.path.split('/')[3] ?? '');
+  const inPath = decodePercents(/^\/v1\/locks\/([^/]*)/.exec(c.req.path)?.[1] ?? '');
   const inQuery = findBytes('name', findQuery(c, 'name'), findQuery(c, 'nameBase64'));
   if (inQuery === undefined || inQuery === inPath) return inPath;
   if (inPath === placeholder) return inQuery;
@@ -65,12 +65,12 @@ export function getOwner(fields: OwnerFields): string {
 
 /** Returns the first query parameter with this name. */
 export function findQuery(c: Context<Env>, name: string): string | undefined {
-  const [, query] = /\?([^#]*)/.exec(c.env.incoming.url ?? '') ?? [];
+  const query = /\?([^#]*)/.exec(c.env.incoming.url ?? '')?.[1];
   // Usually, the parameter is absent. Only a percent sign could hide its name.
   if (query === undefined || !(query.includes(name) || query.includes('%'))) return undefined;
   for (const pair of query.replaceAll('+', ' ').split('&')) {
-    const [key = '', ...value] = pair.split('=');
-    if (decodePercents(key) === name) return decodePercents(value.join('='));
+    const end = pair.includes('=') ? pair.indexOf('=') : pair.length;
+    if (decodePercents(pair.slice(0, end)) === name) return decodePercents(pair.slice(end + 1));
   }
   return undefined;
 }
@@ -89,7 +89,7 @@ function findBytes(field: string, text?: string, encoded?: string): string | und
     if (!text || lossyText(text) === lossyText(exact)) return exact;
     throw new Problem(400, `${field} and ${field}Base64 differ; send only one of them`);
   }
-  if (text === undefined) return undefined;
+  if (text === undefined || !/\p{Cs}/u.test(text)) return text;
   // These stand for no byte. If they became U+FFFD, different owners would share a lock.
   if (/(?![\udc80-\udcff])\p{Cs}/u.test(text)) {
     throw new Problem(400, `${field}: has an unpaired surrogate; send bytes as ${field}Base64`);
