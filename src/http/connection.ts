@@ -1,9 +1,8 @@
 import RedisParser from 'redis-parser';
 import type { ByteString } from '../base/byte-string.ts';
-import { decodeText } from '../base/lossless-text.ts';
+import { decodeText, encodeText } from '../base/lossless-text.ts';
 import { withDeniedNames } from '../client/denials.ts';
 import { replyErrorOf } from '../client/errors.ts';
-import { wordBytesOf } from '../client/request.ts';
 
 /** The server closed the connection without a reply, for example because it is stopping. */
 export class ConnectionClosedError extends Error {
@@ -118,9 +117,15 @@ export class Connection implements ClientEnd {
     if (server === undefined) return Promise.reject(this.#failure);
     return new Promise((resolve, reject) => {
       this.#requests.push({ resolve, reject });
-      server.submit(args.map(wordBytesOf));
+      server.submit(args.map(argumentOf));
     });
   }
+}
+
+/** Copies a long word, which V8 may have sliced from the URL: a lease would keep all of that. */
+function argumentOf(word: string | number): ByteString {
+  const text = String(word);
+  return /^[ -~]{0,12}$/.test(text) ? text : encodeText(text).toString('latin1');
 }
 
 let parsed: unknown[] = [];

@@ -21,8 +21,11 @@ import type { App } from './types.ts';
 export class HttpServer extends Server {
   /** Decides when a request starts. A node replaces it, because consensus needs the thread. */
   schedule = (start: () => void, _socket: Socket): void => start();
-  /** The latest responses on each connection. The least recently used connection comes first. */
-  readonly #responses = new Map<Duplex, readonly ServerResponse[]>();
+  /**
+   * The latest responses on each connection. The least recently used connection comes first. Each
+   * keeps its array, because V8 frees the former values of a busy map only in a full collection.
+   */
+  readonly #responses = new Map<Duplex, ServerResponse[]>();
   readonly #handle: RequestListener;
 
   constructor(app: App) {
@@ -80,11 +83,13 @@ export class HttpServer extends Server {
    */
   #receive(request: IncomingMessage, response: ServerResponse): void {
     const { socket } = request;
-    const current =
-      this.#responses.get(socket)?.filter(({ writableEnded }) => !writableEnded) ?? [];
+    const current = this.#responses.get(socket) ?? [];
+    if (current[1]?.writableEnded) current.pop();
+    if (current[0]?.writableEnded) current.shift();
     if (current.length === 2) return void socket.destroy();
     this.#responses.delete(socket);
-    this.#responses.set(socket, [...current, response]);
+    this.#responses.set(socket, current);
+    current.push(response);
     if (/[%\\]/.test(request.url ?? '')) request.url = request.url?.replace(lockPath, acceptableName);
     // A release also runs after its client has left. A closed socket keeps the addresses once read.
     const isRelease = request.method === 'DELETE' && socket.remoteAddress !== undefined;

@@ -80,14 +80,14 @@ class StreamSocket implements Socket {
 /** Writes to a client in this process, which reads at once, and sends few requests at a time. */
 export class InternalSocket implements Socket {
   readonly unsentBytes = 0;
-  readonly #client: ClientEnd;
+  #client: ClientEnd | undefined;
 
   constructor(client: ClientEnd) {
     this.#client = client;
   }
 
   write(text: ByteString): boolean {
-    this.#client.receive(text);
+    this.#client?.receive(text);
     return true;
   }
 
@@ -100,6 +100,8 @@ export class InternalSocket implements Socket {
   }
 
   destroy(): void {
-    this.#client.close();
+    this.#client?.close();
+    // V8 frees a closed session late, and the whole HTTP request would stay with it.
+    this.#client = undefined;
   }
 }
