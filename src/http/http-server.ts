@@ -90,7 +90,8 @@ export class HttpServer extends Server {
     this.#responses.delete(socket);
     this.#responses.set(socket, current);
     current.push(response);
-    if (/[%\\]/.test(request.url ?? '')) request.url = request.url?.replace(lockPath, acceptableName);
+    if (/[%\\]/.test(request.url ?? ''))
+      request.url = request.url?.replace(lockPath, acceptableName);
     // A release also runs after its client has left. A closed socket keeps the addresses once read.
     const isRelease = request.method === 'DELETE' && socket.remoteAddress !== undefined;
     this.schedule(() => {
