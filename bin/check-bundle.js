@@ -30,7 +30,8 @@ if (problems.length > 0) {
 function problemsOf(path, locked) {
   if (!existsSync(`${path}/package.json`)) return [`${path} is missing`];
   if (realpathSync(path) !== join(realpathSync('.'), path)) return [`${path} is behind a link`];
-  const { version } = readJson(`${path}/package.json`);
+  // Some packages write `v1.0.0`, which npm locks as `1.0.0`.
+  const version = readJson(`${path}/package.json`).version.replace(/^v/, '');
   if (version !== locked) return [`${path} has version ${version} instead of ${locked}`];
   // A nested package would be loaded instead of the locked one.
   return packagesIn(`${path}/node_modules`)
