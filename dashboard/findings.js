@@ -24,10 +24,12 @@ const titles = {
   'guard-does-not-fit': "The guard doesn't fit",
 };
 
+/** @typedef {{ feed: import('./feed.js').Feed<DoctorReport> }} FindingsProps */
+
 /**
  * The locking bugs that the cluster has seen in its clients, the most serious first.
  *
- * @extends {Component<{ feed: import('./feed.js').Feed<DoctorReport> }>}
+ * @extends {Component<FindingsProps>}
  */
 export class Findings extends Component {
   state = { showsAll: false };

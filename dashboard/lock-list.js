@@ -32,9 +32,15 @@ const measures = {
 };
 
 /**
+ * @typedef {{
+ *   databases: readonly import('./databases.js').Database[] | undefined,
+ * }} LockListProps
+ */
+
+/**
  * The locks of one database: all of them in pages, or the first ones in an order.
  *
- * @extends {Component<{ databases: readonly import('./databases.js').Database[] | undefined }>}
+ * @extends {Component<LockListProps>}
  */
 export class LockList extends Component {
   state = {

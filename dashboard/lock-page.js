@@ -32,10 +32,12 @@ const noResponse = 'The server did not respond, so the lock may or may not be re
 /** How many holders, waiting clients and grants to show at first. */
 const shortLength = 12;
 
+/** @typedef {{ name: string, databases: readonly Database[] | undefined }} LockPageProps */
+
 /**
  * One lock: its holders, whether they are alive, the clients that it blocks, and its history.
  *
- * @extends {Component<{ name: string, databases: readonly Database[] | undefined }>}
+ * @extends {Component<LockPageProps>}
  */
 export class LockPage extends Component {
   state = {
@@ -287,10 +289,12 @@ function connectionOf(holder) {
   return html`<${Connection} holder=${holder} text=${escapeInvisible(holder.connectionText)} />`;
 }
 
+/** @typedef {{ name: string, holder: HolderDetails, onClose: () => void }} ForceDialogProps */
+
 /**
  * Asks for a reason before it releases a lock.
  *
- * @extends {Component<{ name: string, holder: HolderDetails, onClose: () => void }>}
+ * @extends {Component<ForceDialogProps>}
  */
 class ForceDialog extends Component {
   state = { problem: '' };

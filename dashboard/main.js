@@ -83,11 +83,15 @@ class Page extends Component {
 }
 
 /**
- * @extends {Component<{
+ * @typedef {{
  *   databases: readonly import('./databases.js').Database[] | undefined,
  *   samples: readonly import('./numbers.js').Sample[],
  *   children: unknown,
- * }>}
+ * }} OverviewProps
+ */
+
+/**
+ * @extends {Component<OverviewProps>}
  */
 class Overview extends Component {
   /** @type {Feed<import('../src/client/doctor-report.ts').DoctorReport>} */

@@ -69,10 +69,12 @@ const numbers = [
   },
 ];
 
+/** @typedef {{ samples: readonly Sample[] }} NumbersProps */
+
 /**
  * The four most important numbers, with their last five minutes.
  *
- * @extends {Component<{ samples: readonly Sample[] }>}
+ * @extends {Component<NumbersProps>}
  */
 export class Numbers extends Component {
   /** The sample that the user points at. @type {{ selected: number | null | undefined }} */

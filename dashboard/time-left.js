@@ -5,10 +5,12 @@ import { Component, createRef } from './packages/preact.js';
 /** A full bar stands for this time or more, so that the bars of different locks are comparable. */
 export const fullMs = 30_000;
 
+/** @typedef {{ ttlMs: number, ageMs: number }} TimeLeftProps */
+
 /**
  * The remaining time of a lease as a bar and as text.
  *
- * @extends {Component<{ ttlMs: number, ageMs: number }>}
+ * @extends {Component<TimeLeftProps>}
  */
 export class TimeLeft extends Component {
   /** @type {import('preact').RefObject<HTMLElement | null>} */

@@ -72,8 +72,8 @@ export type IoredisOptions = {
 
   maintNotifications?: VersionDependent;
   maintEndpointType?: VersionDependent;
-  maintRelaxedCommandTimeout?: number | undefined;
-  maintRelaxedSocketTimeout?: number | undefined;
+  maintRelaxedCommandTimeout?: VersionDependent;
+  maintRelaxedSocketTimeout?: VersionDependent;
 };
 
 /** The options of `tls.connect`, in a form that also accepts ioredis' type for its option `tls`. */

@@ -60,7 +60,8 @@ class Application {
       return connection;
     }
     const { default: Redlock } = createRequire(join(root, 'compat/package.json'))('redlock5');
-    const variables = { Redis: connect, Redlock, process: { env }, readFileSync: () => tls?.ca };
+    const ca = typeof tls === 'object' ? tls.ca : undefined;
+    const variables = { Redis: connect, Redlock, process: { env }, readFileSync: () => ca };
     const load = new Function(...Object.keys(variables), `${code}\nreturn withLock;`);
     const withLock: WithLock = load(...Object.values(variables));
     let isRunning = true;
