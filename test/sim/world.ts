@@ -3,7 +3,11 @@ import { refusalCode } from '../../src/cluster/admission.ts';
 import { firstIncarnation } from '../../src/cluster/member-record.ts';
 import type { AppliedEffect } from '../../src/keyspace/effect.ts';
 import { partitionOfSlot, slotOf } from '../../src/keyspace/slot.ts';
-import { OTHER_PORT, OWNER_NOT_NAMED } from '../../src/policies/redlock/port-refusals.ts';
+import {
+  OTHER_PORT,
+  OWNER_NOT_NAMED,
+  STAYS_TAKEN,
+} from '../../src/policies/redlock/port-refusals.ts';
 import { type Entry, replicaOf } from '../../src/raft/types.ts';
 import type { PeerHello, Refusal } from '../../src/transport/handshake.ts';
 import type { RaftPacket } from '../../src/transport/packet.ts';
@@ -411,7 +415,8 @@ export class World {
             const refusal = /^(NOSCRIPT|LOCKED|TRYAGAIN the lock was not acquired)\b/;
             if (reply.kind !== 'error' || refusal.test(reply.text)) return;
             if (reply.text === OTHER_PORT.text && args[1]?.startsWith('claimed-')) return;
-            if (reply.text === OWNER_NOT_NAMED.text && args.join().includes('plainly-')) return;
+            const isBlind = [OWNER_NOT_NAMED.text, STAYS_TAKEN.text].includes(reply.text);
+            if (isBlind && args.join().includes('plainly-')) return;
             if (this.late.followsHangUp(sent, reply)) return;
             check(
               !this.#wasFlawlessSince(readAtMicros),
