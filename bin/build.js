@@ -56,6 +56,8 @@ const files = new Map(
 );
 const bundled = output.flatMap((file) => (file.type === 'chunk' ? file.moduleIds : []));
 files.set('LICENSES.txt', noticesOf(bundled));
+for (const name of ['index.js', 'deprecated.js'])
+  files.set(name, `export * from './library/${name}';\n`);
 replaceBuild(files);
 
 /** @returns {CodeSplittingGroup[]} */

@@ -36,6 +36,11 @@ test("the installers' check is a single file", () => {
   expect(new Set(loadedBy('cli/setup/machine-check.js').split('\n')).size).toBe(1);
 });
 
+test.each(['index', 'deprecated'])('dist/%s.js has the exports of the library', async (name) => {
+  const url = new URL(`../dist/${name}.js`, import.meta.url);
+  expect((await import(url.href)).FencepostClient).toBeTypeOf('function');
+});
+
 test('the paths that the restore script of 0.7.0 imports still work', async () => {
   const code = `import { describeUsers, userDb } from './dist/commands/users/users.js';
     import { readBackup } from './dist/recovery/restore.js';
