@@ -51,3 +51,11 @@ test.each([undefined, 'nonsense'])('a file with the content %s is reported', (te
   const states = [textOf('old'), text, textOf('old')].map(stateWith);
   expect(states).toEqual([undefined, 'unreadable', undefined]);
 });
+
+test.each(['>new\t-flushall', '>new ~*\u00a0-flushall'])(
+  'a file in which %j would swallow a rule is not applied',
+  (rules) => {
+    const { stateWith, passwords } = open();
+    expect([stateWith(`user app on +@all ${rules}`), passwords()]).toEqual(['unreadable', ['old']]);
+  },
+);

@@ -204,3 +204,34 @@ test('EPHEMERAL is an option of KLOCK, KEXTEND and KUNLOCK, and changes no reply
   expect(text(partition.runLine('KUNLOCK a me EPHEMERAL EPHEMERAL'))).toBe('-ERR syntax error');
   expect(text(partition.runLine('KUNLOCK a me EPHEMERAL'))).toBe(':1');
 });
+
+test.each([
+  ['KLOCK b me 1000 LIMIT', /syntax/],
+  ['KLOCK b me 1000 LIMIT two', /not an integer/],
+  ['KLOCK b me 1000 SHARED LIMIT 2', /syntax/],
+  ['KMUNLOCK 0 a me', /^-ERR/],
+  ['KMUNLOCK 9 a me', /^-ERR/],
+  ['RENAMENX a b', /^-WRONGTYPE/],
+  ['FLUSHDB 1', /syntax/],
+  ['FLUSHALL SYNC 1', /syntax/],
+])('%s is refused, and neither grants nor releases a lock', (line, reason) => {
+  const partition = onePartition();
+  partition.runLine('KLOCK a me 1000 SHARED');
+  expect(text(partition.runLine(line))).toMatch(reason);
+  expect(text(partition.runLine('KEYS *'))).toBe('*1 $1 a');
+});
+
+test.each([
+  ['SET a me NX', '+OK', '$-1'],
+  ['SET a me NX GET', '$-1', '$2 me'],
+  ['SETNX a me', ':1', ':0'],
+])('%s succeeds again only for the request that has got the lock', (line, granted, refused) => {
+  const partition = onePartition();
+  const replies = ['1', '1', '2'].map((requestId) => {
+    partition.keyspace.enter(callerWith(), requestId);
+    const reply = text(partition.runLine(line));
+    partition.keyspace.leave();
+    return reply;
+  });
+  expect(replies).toEqual([granted, granted, refused]);
+});

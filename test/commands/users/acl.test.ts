@@ -26,3 +26,28 @@ test('users can be revoked although their file exceeds the limits', () => {
   );
   expect([acl('LOAD'), enabled()]).toEqual(['OK', []]);
 });
+
+test.each([
+  ['DELUSER app default', '', /cannot be removed/],
+  ['SETUSER app off +nonsense', '', /modifier '\+nonsense'/],
+  ['SETUSER app off (+get', '', /Unmatched parenthesis/],
+  ['SETUSER a\0b on', '', /Usernames can't contain/],
+  ['LOAD', 'user new on\nuser new off', /Duplicate user/],
+  ['LOAD', 'user a\0b on', /invalid characters/],
+  ['LOAD', 'user new (+get', /Unmatched parenthesis/],
+  ['LOAD', 'user new +nonsense', /operation '\+nonsense'/],
+  ['LOAD', 'user new on secret', /^(?!.*secret).*rule 2 after the user name/],
+  ['LOAD', undefined, /opening file 'users.acl': unreadable/],
+])('ACL %j with the file %j is refused, and changes no user', (line, text, reason) => {
+  const read = (): string => {
+    if (text === undefined) throw new Error('unreadable');
+    return text;
+  };
+  const file = { path: 'users.acl', read, write: () => {} };
+  const client = openSingle({ server: { users: new Users({ sha256Hex: String, file }) } });
+  const acl = (words: string) => shownReply(client.ask('ACL', ...words.split(' ')));
+  expect(acl('SETUSER app on nopass +get')).toBe('OK');
+  const before = acl('LIST');
+  expect(acl(line)).toMatch(reason);
+  expect([acl('USERS'), acl('LIST')]).toEqual([['app', 'default'], before]);
+});

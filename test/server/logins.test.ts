@@ -1,0 +1,100 @@
+import { pino } from 'pino';
+import { expect, onTestFinished, test, vi } from 'vitest';
+import { limits } from '../../src/base/limits.ts';
+import { followUsers, UsersFileWatch } from '../../src/server/users.ts';
+import { type Client, shownReply } from '../harness/small-client.ts';
+import { SmallCluster } from '../harness/small-cluster.ts';
+import type { SmallNode } from '../harness/small-node.ts';
+
+const ask = (client: Client, line: string) => shownReply(client.ask(...line.split(' ')));
+
+/** Returns a client of the leader, and a follower that knows the user `app`. */
+function open() {
+  const cluster = new SmallCluster().lead(1);
+  const admin = cluster.node(1).open();
+  ask(admin, 'ACL SETUSER app on >old ~* &news:* +@all');
+  cluster.run(500);
+  return { cluster, admin, node: cluster.node(2) };
+}
+
+function follow(node: SmallNode): Promise<void> {
+  const log = pino({ level: 'silent' });
+  const watch = new UsersFileWatch(node.server.users, log);
+  const running = node as unknown as Parameters<typeof followUsers>[0];
+  return followUsers(running, node.services, { loadsFile: false, watch, log });
+}
+
+test.each([
+  ['DELUSER app', 'PING', false],
+  ['SETUSER app <old >new', 'PING', false],
+  ['SETUSER app >new', 'PING', true],
+  ['SETUSER app resetchannels', 'SUBSCRIBE news:a', false],
+  ['SETUSER app resetchannels', 'SSUBSCRIBE news:a', false],
+  ['SETUSER app resetchannels &news:a', 'SUBSCRIBE news:a', true],
+  ['SETUSER app resetchannels &news:?', 'PSUBSCRIBE news:*', false],
+  ['SETUSER app allchannels -del', 'PSUBSCRIBE news:*', true],
+])('after ACL %s, a client that has sent %s stays connected: %s', async (change, line, stays) => {
+  const { cluster, admin, node } = open();
+  const following = follow(node);
+  cluster.run(500);
+  await following;
+  const client = node.open();
+  expect(ask(client, 'AUTH app old')).toBe('OK');
+  ask(client, line);
+  ask(admin, `ACL ${change}`);
+  cluster.run(500);
+  expect(client.isOpen).toBe(stays);
+});
+
+test.each(['DELUSER app', 'SETUSER app <old >new'])(
+  'a node that starts without a leader obeys an ACL %s that is only in its log',
+  async (change) => {
+    vi.useFakeTimers();
+    onTestFinished(() => void vi.useRealTimers());
+    const { cluster, admin, node } = open();
+    const { users } = node.server;
+    admin.say(`ACL ${change}`);
+    cluster.node(1).endTurn();
+    cluster.deliver(1, 2);
+    expect(users.logIn('app', 'old')).toBeTruthy();
+    const following = follow(node);
+    vi.advanceTimersByTime(limits.usersWaitMs);
+    await following;
+    expect(users.logIn('app', 'old')).toBeFalsy();
+  },
+);
+
+test('a starting node closes anonymous clients once it learns of a password', async () => {
+  vi.useFakeTimers();
+  onTestFinished(() => void vi.useRealTimers());
+  const { cluster, admin, node } = open();
+  admin.say('ACL SETUSER default >secret');
+  const following = follow(node);
+  vi.advanceTimersByTime(limits.usersWaitMs);
+  await following;
+  const client = node.open();
+  cluster.run(500);
+  expect(client.isOpen).toBe(false);
+});
+
+test.each([
+  ['HELLO 3', /^NOAUTH/],
+  ['HELLO 3 SETNAME me', /^NOAUTH/],
+  ['HELLO 3 AUTH app', /^ERR Syntax/],
+  ['AUTH app old more', /^ERR syntax/],
+])('%s logs no client in', (line, reply) => {
+  const { admin: client } = open();
+  ask(client, 'ACL SETUSER default >secret');
+  ask(client, 'RESET');
+  expect(ask(client, line)).toMatch(reply);
+  expect(ask(client, 'GET a')).toMatch(/^NOAUTH/);
+});
+
+test("CLIENT KILL USER closes only that user's connections", () => {
+  const { admin } = open();
+  const [own, other] = [admin.node.open(), admin.node.open()];
+  ask(own, 'AUTH app old');
+  expect(ask(admin, 'CLIENT KILL USER ap')).toMatch(/No such user/);
+  expect(ask(admin, 'CLIENT KILL USER app')).toBe(1);
+  expect([own.isOpen, other.isOpen]).toEqual([false, true]);
+});
