@@ -50,6 +50,16 @@ const pollMs = 25;
 /** The number of attempts, because another process can take the free port first. */
 const startTriesMax = 3;
 
+/** SIGKILL would lose the coverage. On SIGURG, a server saves it, and then kills itself. */
+const saveAndDie = `import { takeCoverage } from 'node:v8';
+process.on('SIGURG', () => {
+  takeCoverage();
+  process.kill(process.pid, 'SIGKILL');
+});`;
+const measuresCoverage = Boolean(process.env.NODE_V8_COVERAGE);
+/** A paused server never handles the signal. */
+const saveMsMax = 5_000;
+
 export async function startServer(options: ServerOptions = {}): Promise<ServerProcess> {
   const ownFolder = options.dataFolder === undefined;
   const dataFolder = options.dataFolder ?? (await mkdtemp(join(tmpdir(), 'fencepost-test-')));
@@ -108,6 +118,13 @@ export class ServerProcess extends RunningProcess {
     return await Promise.race([use(), end()]);
   }
 
+  override async end(name: NodeJS.Signals): Promise<ExitStatus> {
+    const savesFirst = measuresCoverage && name === 'SIGKILL' && this.kind === 'fencepost';
+    if (!savesFirst) return await super.end(name);
+    const killLater = setTimeout(() => this.signal('SIGKILL'), saveMsMax);
+    return await super.end('SIGURG').finally(() => clearTimeout(killLater));
+  }
+
   /**
    * Sends SIGTERM, then SIGKILL if the server does not exit in time, and removes a temporary
    * folder.
@@ -136,7 +153,9 @@ function serveCommand(
   build = repositoryFolder(),
 ): readonly string[] {
   const where = ['--host', host, '--port', String(port), '--data', dataFolder];
-  return [process.execPath, ...nodeFlags, commandIn(build), 'serve', ...where];
+  const preload = `--import=data:text/javascript,${encodeURIComponent(saveAndDie)}`;
+  const flags = measuresCoverage ? [...nodeFlags, preload] : nodeFlags;
+  return [process.execPath, ...flags, commandIn(build), 'serve', ...where];
 }
 
 /** Waits for a reply from the server. Returns an error description on failure. */

@@ -7,7 +7,7 @@ export interface PackageManifest {
 }
 
 /** Tools run by scripts in `package.json`. No file imports them. */
-const toolPackages = new Set(['@biomejs/biome', 'typescript']);
+const toolPackages = new Set(['@biomejs/biome', '@vitest/coverage-v8', 'typescript']);
 
 /** Returns direct dependencies that no file imports, except tools and type declarations. */
 export function unusedDependencies(
