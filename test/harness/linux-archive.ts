@@ -35,14 +35,18 @@ export function writeLinkedProgram(folder: string, build = repositoryFolder()): 
 }
 
 /** Packs such a program, which is much faster than `buildArchive`. No two archives are equal. */
-export function writeLinkedArchive(destination: string, { build }: { build: string }): void {
+export function writeLinkedArchive(
+  destination: string,
+  { build, version = fencepostVersion }: { build: string; version?: string | undefined },
+): void {
   const scratch = fs.mkdtempSync(join(tmpdir(), 'fencepost-linked-'));
-  const cwd = join(scratch, linuxFolder);
+  const folder = linuxFolder.replace(fencepostVersion, version);
+  const cwd = join(scratch, folder);
   writeLinkedProgram(cwd, build);
   const script = `mkdir deploy; pwd > origin; sha256sum origin > SHA256SUMS
     echo ExecStart=/opt/fencepost/bin/fencepost serve --data /var/lib/fencepost \\
       > deploy/fencepost.service
-    tar -czf "$0" -C .. ${linuxFolder}`;
-  execFileSync('sh', ['-ec', script, join(destination, linuxArchive)], { cwd });
+    tar -czf "$0" -C .. ${folder}`;
+  execFileSync('sh', ['-ec', script, join(destination, `${folder}.tar.gz`)], { cwd });
   fs.rmSync(scratch, { recursive: true });
 }

@@ -40,8 +40,8 @@ export class Site {
   }
 
   /** The Linux archive only links to a build. */
-  writeArchive(build: string): void {
-    writeLinkedArchive(this.workstation, { build });
+  writeArchive(build: string, version?: string): void {
+    writeLinkedArchive(this.workstation, { build, version });
   }
 
   addressOf(number: number): string {

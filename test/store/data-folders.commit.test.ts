@@ -1,10 +1,10 @@
 import fs from 'node:fs';
 import path from 'node:path';
 import { fileURLToPath } from 'node:url';
-import { gunzipSync, gzipSync } from 'node:zlib';
 import { expect, test } from 'vitest';
 import { bulk, bulks, double, simple } from '../../src/resp/reply.ts';
 import { startNode, type TestNode } from '../node/start-node.ts';
+import { pack, unpack } from './packed-folder.ts';
 import { temporaryFolder } from './temporary-folder.ts';
 
 /*
@@ -179,23 +179,4 @@ async function start(folder: string): Promise<TestNode> {
 /** Returns the reply as JSON. */
 async function run(node: TestNode, ...args: string[]): Promise<string> {
   return JSON.stringify(await node.run(...args));
-}
-
-/** Packs all files except the reserved disk space and LevelDB's own lock and log files. */
-function pack(folder: string): Buffer {
-  const files = fs
-    .readdirSync(folder, { recursive: true, encoding: 'utf8' })
-    .filter((name) => !/^ballast$|LOCK$|LOG(\.old)?$/.test(name))
-    .filter((name) => fs.statSync(path.join(folder, name)).isFile())
-    .map((name) => [name, fs.readFileSync(path.join(folder, name), 'base64')]);
-  return gzipSync(JSON.stringify(Object.fromEntries(files)), { level: 9 });
-}
-
-function unpack(archive: Buffer, folder: string): void {
-  const files: Record<string, string> = JSON.parse(gunzipSync(archive).toString());
-  for (const [name, content] of Object.entries(files)) {
-    const file = path.join(folder, name);
-    fs.mkdirSync(path.dirname(file), { recursive: true });
-    fs.writeFileSync(file, content, 'base64');
-  }
 }

@@ -3,7 +3,7 @@ import { parse } from 'yaml';
 import { protocolVersions } from '../../src/base/versions.ts';
 import { blocksByHand, blocksOf, blockWith, oldBlocksOf } from '../harness/manual.ts';
 import { repositoryFolder } from '../harness/product.ts';
-import { buildRelease, lacksRelease } from '../harness/release-build.ts';
+import { buildRelease, lacksRelease, type Release } from '../harness/release-build.ts';
 import { Site } from '../harness/site.ts';
 import { findDifferences } from './production-folder.ts';
 
@@ -14,8 +14,8 @@ const slow = { timeout: 600_000 };
 const setup = blocksOf('Change the cluster').join('');
 const untilOk = 'fencepost cluster status --wait';
 const loadUsers = () => oldBlocksOf('Change the users', 'users').join('');
-const backToLast = blocksOf('Back to', 'upgrade').join('');
-const downgrade = backToLast.replace('0.6.0', '0.5.0');
+const backToNpm = blocksOf('Back to 0.6.0', '../reference/old-upgrades').join('');
+const downgrade = backToNpm.replace('0.6.0', '0.5.0');
 const addSetting = `echo 'maxclients 999' >> fencepost/fencepost.conf; ${setup}`;
 
 /** Returns the process ID, the program and the installed files of node 1. */
@@ -167,9 +167,9 @@ test.skipIf(!isLinux || lacksRelease('19817d46'))(
     await site.asAdmin(untilOk);
     await site.paste('scp fencepost-*.tar.gz 10.0.0.1:');
     await site.on(1, blocksOf('Without the installer', 'upgrade').join(''));
-    await expectOldNodes(site, 2);
+    await expectNodes(site, 2);
     await site.on(1, downgrade);
-    await expectOldNodes(site, 3);
+    await expectNodes(site, 3);
     for (const name of [3, 4]) await step(name);
     expect(await step(5)).toContain('matches this folder');
     await expect
@@ -190,13 +190,7 @@ test.skipIf(!isLinux || lacksRelease('c1d39984'))(
     onTestFinished(() => site.remove());
     const build = await buildRelease('c1d39984');
     site.write('fencepost-0.6.0.tgz', build);
-    await site.paste(`mkdir old; cp -r ${build}/bin ${build}/dist ${build}/package.json old
-      ln -s '${repositoryFolder()}/node_modules' old
-      git -C '${repositoryFolder()}' archive c1d39984 deploy | tar -x -C old`);
-    for (const step of ['1. ', '2. ', '3. ']) {
-      const block = oldBlocksOf(step, 'production').join('');
-      await site.paste(block.replace(/^fencepost /gm, 'node old/bin/fencepost.js '));
-    }
+    await setUpWith(site, 'c1d39984');
     const hold = () => site.asAdmin('fencepost call KLOCK kept me 3600000');
     const token = await hold();
     expect(() => site.read('history.json')).toThrow('ENOENT');
@@ -209,17 +203,56 @@ test.skipIf(!isLinux || lacksRelease('c1d39984'))(
     expect(await hold()).toBe(token);
     for (const id of [1, 2, 3]) {
       await site.paste(`scp fencepost-0.6.0.tgz 10.0.0.${id}:`);
-      await site.on(id, backToLast);
-      await expectOldNodes(site, id, / 0\.6\.0$/gm);
+      await site.on(id, backToNpm);
+      await expectNodes(site, id, / 0\.6\.0$/gm);
     }
     expect(await hold()).toBe(token);
   },
 );
 
-async function expectOldNodes(site: Site, count: number, version = / 0\.5\.0$/gm): Promise<void> {
+test.skipIf(!isLinux || lacksRelease('61daf2e3'))(
+  'the guide upgrades the folder of 0.7.0, leads back with its installers, and upgrades again',
+  slow,
+  async () => {
+    const site = await Site.create();
+    onTestFinished(() => site.remove());
+    site.writeArchive(await buildRelease('61daf2e3'), '0.7.0');
+    await setUpWith(site, '61daf2e3');
+    const hold = () => site.asAdmin('fencepost call KLOCK kept me 3600000');
+    const token = await hold();
+    const guide = [2, 3, 4, 5].flatMap((step) => blocksOf(step, 'upgrade')).join('');
+    for (const [commands, version] of [
+      [guide, / 0\.8\.0$/gm],
+      [withOldCommand(guide), / 0\.7\.0$/gm],
+      [guide, / 0\.8\.0$/gm],
+    ] as const) {
+      await site.asAdmin(untilOk);
+      expect(await site.paste(commands)).toContain('matches this folder');
+      await expectNodes(site, 3, version);
+      expect(await hold()).toBe(token);
+    }
+  },
+);
+
+/** Creates a cluster with a release's command, by the production guide of 0.6.0. */
+async function setUpWith(site: Site, release: Release): Promise<void> {
+  const build = await buildRelease(release);
+  await site.paste(`mkdir old; cp -r ${build}/bin ${build}/dist ${build}/package.json old
+    ln -s '${repositoryFolder()}/node_modules' old
+    git -C '${repositoryFolder()}' archive ${release} deploy | tar -x -C old`);
+  for (const step of ['1. ', '2. ', '3. ']) {
+    await site.paste(withOldCommand(oldBlocksOf(step, 'production').join('')));
+  }
+}
+
+function withOldCommand(commands: string): string {
+  return commands.replace(/^fencepost /gm, 'node old/bin/fencepost.js ');
+}
+
+async function expectNodes(site: Site, count: number, version = / 0\.5\.0$/gm): Promise<void> {
   await site.asAdmin(untilOk);
-  const oldNodes = async () => (await site.asAdmin(untilOk)).match(version);
-  await expect.poll(oldNodes).toHaveLength(count);
+  const nodes = async () => (await site.asAdmin(untilOk)).match(version);
+  await expect.poll(nodes).toHaveLength(count);
 }
 
 /** The backup is from this version, and has a password that is then retired. */
@@ -233,7 +266,7 @@ async function expectDowngrade(site: Site): Promise<void> {
   for (const id of [1, 2, 3]) await site.on(id, stop);
   await site.on(1, restore);
   for (const id of [1, 2, 3]) await site.on(id, downgrade);
-  await expectOldNodes(site, 3);
+  await expectNodes(site, 3);
   const read = (file: string) =>
     site.asAdmin(`fencepost call --user app --requirepass-file ${file} PING`);
   expect(await read('app.password')).toContain('PONG');

@@ -50,6 +50,15 @@ test('a pipeline that keeps no revisions, as for 0.7.0, only gets a warning', as
   expect(sh(`cat etc/${config}`)).toContain('max-ttl 5000');
 });
 
+test('the revisions of 0.8.0 still count, in the folder and on a node', async () => {
+  fs.copyFileSync(new URL('revisions-0.8.0.txt', import.meta.url), join(root, 'sample'));
+  sh('mkdir etc/fencepost; tail -n 1 sample > etc/fencepost/.revision');
+  expect(await install('a')).toContain('This node is unchanged');
+  sh('cp sample a/revisions');
+  expect(await install('a')).toBe('');
+  expect(sh('cat a/revisions')).toContain(sh('cat sample'));
+});
+
 test('setup warns if a revision has arrived without its secrets', async () => {
   const stderr = vi.spyOn(process.stderr, 'write').mockReturnValue(true);
   onTestFinished(() => stderr.mockRestore());

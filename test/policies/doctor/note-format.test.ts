@@ -5,7 +5,7 @@ import { decodeNote, encodeNote } from '../../../src/policies/doctor/note.ts';
 import { allCommands } from '../../../src/policies/hooks.ts';
 import { bulk } from '../../../src/resp/reply.ts';
 import { shownReply } from '../../harness/small-client.ts';
-import { Clinic } from './clinic.ts';
+import { Clinic, RELEASE } from './clinic.ts';
 
 const kdoctor = allCommands.find(({ name }) => name === 'kdoctor');
 
@@ -14,6 +14,15 @@ test('a note about a blocked change has the fields that nodes of 0.4.0 expect', 
   const note = { ...subject, isBlocked: true };
   expect(JSON.parse(encodeNote(note))).toEqual({ ...subject, isWithheld: true });
   expect(decodeNote(encodeNote(note))).toEqual(note);
+});
+
+test.each([true, false])('the note of 0.8.0 about a retry excuses a release: %s', (hasNote) => {
+  const note = readFileSync(new URL('retry-of-0.8.0.json', import.meta.url), 'utf8');
+  const clinic = new Clinic().handOver().wait(200);
+  const { policies, keyspace } = clinic.cluster.node(1).partition(1);
+  if (hasNote) policies.doctor.commit(note, false, keyspace.committed);
+  clinic.billing.eval(RELEASE, 'k a');
+  expect(clinic.summary()).toHaveLength(hasNote ? 0 : 1);
 });
 
 describe('a late DEL, for which the note, the part and the group of 0.4.0 are recorded', () => {

@@ -1,0 +1,106 @@
+import assert from 'node:assert';
+import fs from 'node:fs';
+import { join } from 'node:path';
+import { expect, onTestFinished, test } from 'vitest';
+import { findRecord } from '../../src/cli/run/hold-record.ts';
+import { predecessorsOf } from '../../src/cluster/predecessors.ts';
+import { FencepostClient } from '../../src/index.ts';
+import { Keyspace } from '../../src/keyspace/keyspace.ts';
+import { findTakenUntilMs } from '../../src/policies/redlock/overwritten-lease.ts';
+import { readBackup } from '../../src/recovery/restore.ts';
+import { NodeGroup } from '../harness/node-group.ts';
+import { buildRelease, lacksRelease } from '../harness/release-build.ts';
+import { runFencepost } from '../harness/run-command.ts';
+import { startServer } from '../harness/server-process.ts';
+import { pack, unpack } from './packed-folder.ts';
+import { temporaryFolder } from './temporary-folder.ts';
+
+/*
+ * The sample has the records that 0.8.0 has introduced: `backup` is from a restored cluster, and
+ * `replaced` is the data folder of an old node. `DATA_FOLDER_WRITE=1` writes a missing sample.
+ */
+const sample = new URL('./records-0.8.0.json.gz', import.meta.url);
+const dayMs = 86_400_000;
+
+if (process.env.DATA_FOLDER_WRITE === '1' && !fs.existsSync(sample)) {
+  test('writes the sample', { timeout: 120_000 }, writeSample);
+}
+
+test('this build reads the predecessors and the taken key of 0.8.0', async () => {
+  const [meta, data] = (await readBackup(unpacked('backup'))).partitions;
+  const predecessor = expect.stringMatching(/^[\da-f]{32}@127[\d.]+:\d+$/);
+  expect(predecessorsOf(meta?.committed)).toEqual([predecessor, predecessor, predecessor]);
+  assert(data !== undefined);
+  const keyspace = new Keyspace(data.committed, { leaseGuardPercent: 0 });
+  const untilMs = findTakenUntilMs(keyspace, keyspace.findStored(0, 'job')) ?? 0;
+  expect((untilMs - data.timeMs) / dayMs).toBeCloseTo(1);
+});
+
+test("a node that 0.8.0 has marked as superseded doesn't start", async () => {
+  const group = await NodeGroup.choose({ nodeCount: 1 });
+  onTestFinished(() => group.stop());
+  const result = await group.runUntilExit({ port: group.portOf(1), folder: unpacked('replaced') });
+  expect(result.stdout + result.stderr).toContain('delete the file superseded-1');
+  expect(result.code).toBe(64);
+});
+
+test.for(['this build', '0.7.0'])(
+  "%s serves the restored data of 0.8.0, with a cron job's hold",
+  { timeout: 600_000 },
+  async (name, { skip }) => {
+    skip(name === '0.7.0' && lacksRelease('61daf2e3'));
+    const build = name === '0.7.0' ? { build: await buildRelease('61daf2e3') } : {};
+    const dataFolder = temporaryFolder();
+    await run('restore', unpacked('backup'), '--data', dataFolder);
+    const server = await startServer({ dataFolder, ...build });
+    onTestFinished(async () => void (await server.stop()));
+    const client = new FencepostClient({ nodes: [`127.0.0.1:${server.port}`] });
+    onTestFinished(() => client.close());
+    expect(await client.call('GET', 'job')).toBe('done');
+    const owner = String(await client.call('GET', 'cron'));
+    expect(await findRecord(client, { name: 'cron', owner })).toMatchObject({ hasJobEnded: true });
+  },
+);
+
+function unpacked(name: string): string {
+  const folder = temporaryFolder();
+  unpack(fs.readFileSync(sample), folder);
+  return join(folder, name);
+}
+
+async function writeSample(): Promise<void> {
+  const flagsOf = (port: number) => ['--redlock-port', `${port}`];
+  const group = await NodeGroup.start({ partitionCount: 1, flagsOf });
+  onTestFinished(() => group.stop());
+  const folder = temporaryFolder();
+  fs.mkdirSync(folder);
+  const backup = join(folder, 'backup');
+  const port = `--port=${group.portOf(1)}`;
+  // This command returns once the members are on record.
+  await run('cluster', 'promote', '3', port);
+  await run('backup', backup, port);
+  for (const id of group.ids) await group.end(id, 'SIGTERM');
+
+  const ids = [1, 2];
+  const peers = group.peers(ids);
+  for (const id of ids) fs.rmSync(group.place(id).folder, { recursive: true });
+  const place = ['--data', group.place(1).folder, '--node-id', '1', '--peers', peers];
+  await run('restore', backup, '--replaces=', ...place);
+  await Promise.all(ids.map((id) => group.start(id, group.foundingFlags(id, peers))));
+  await run('cluster', 'status', '--wait', port);
+  expect(await group.runUntilExit(group.place(3))).toMatchObject({ code: 64 });
+  fs.cpSync(group.place(3).folder, join(folder, 'replaced'), { recursive: true });
+
+  const set = (id: number, ...args: string[]) =>
+    run('call', `--port=${group.sparePortOf(id)}`, 'SET', 'job', ...args);
+  for (const id of ids) await set(id, 'the-owner-of-a-redlock-list', 'NX', 'PX', `${dayMs}`);
+  await set(1, 'done', 'XX');
+  await run('run', port, 'cron', '--hold-at-least', '24h', '--', 'true');
+  await run('backup', backup, port);
+  fs.writeFileSync(sample, pack(folder));
+}
+
+async function run(...args: string[]): Promise<void> {
+  const { code, stderr } = await runFencepost(args);
+  expect(code, stderr).toBe(0);
+}
