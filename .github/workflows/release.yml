@@ -51,6 +51,7 @@ jobs:
       - run: tar -xzf fencepost-*-x64.tar.gz -C "$RUNNER_TEMP" && "$RUNNER_TEMP/fencepost-${GITHUB_REF_NAME#v}-linux-x64/bin/fencepost" demo
       - run: docker build -t "fencepost:${GITHUB_REF_NAME#v}" -f deploy/Dockerfile .
       - run: docker run --rm "fencepost:${GITHUB_REF_NAME#v}" --version
+      - run: docker run --rm --workdir /opt/fencepost --entrypoint node "fencepost:${GITHUB_REF_NAME#v}" -e "require('level')"
       - run: docker save -o "fencepost-image-${GITHUB_REF_NAME#v}.tar" "fencepost:${GITHUB_REF_NAME#v}"
       - uses: actions/upload-artifact@v6
         with:

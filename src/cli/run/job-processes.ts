@@ -167,7 +167,10 @@ function listFromProc(): readonly ListedProcess[] {
   return pids.flatMap((pid) => findProcess(pid) ?? []);
 }
 
-/** Reads /proc/PID/stat; see proc(5). Returns undefined if the process has exited. */
+/** `PF_KTHREAD` */
+const kernelThreadFlag = 0x200000;
+
+/** Reads /proc/PID/stat; see proc(5). Returns undefined after an exit, and for a kernel thread. */
 function findProcess(pid: number): ListedProcess | undefined {
   const stat = readOrEmpty(`/proc/${pid}/stat`);
   // The name of the program precedes the fields, and can contain any character.
@@ -177,6 +180,7 @@ function findProcess(pid: number): ListedProcess | undefined {
   const start = fields[19] ?? '';
   // The first thread of a process can exit before the others.
   if (stat === '' || ((state === 'Z' || state === 'X') && threadCount <= 1)) return undefined;
+  if ((Number(fields[6]) & kernelThreadFlag) !== 0) return undefined;
   const readEnvironment = (): string => readOrEmpty(`/proc/${pid}/environ`);
   const ids = { pid, parent: Number(parent), group: Number(group), session: Number(session) };
   return { ...ids, start, readEnvironment };
@@ -184,7 +188,8 @@ function findProcess(pid: number): ListedProcess | undefined {
 
 function readOrEmpty(file: string): string {
   try {
-    return fs.readFileSync(file, 'latin1');
+    // Only this encoding has a fast path in Node.js.
+    return fs.readFileSync(file, 'utf8');
   } catch {
     return '';
   }
