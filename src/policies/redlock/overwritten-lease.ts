@@ -12,7 +12,7 @@ import { type Lease, NEVER } from '../../keyspace/lease.ts';
  * A record in the hidden database has the new value's token, and expires with the replaced lease.
  */
 
-export const takenPrefix = 'taken ';
+export const takenPrefix = 'taken:';
 
 /** Returns the log time until which this value must keep its key taken, if it must. */
 export function findTakenUntilMs(keyspace: Keyspace, lease: Lease | undefined): number | undefined {
