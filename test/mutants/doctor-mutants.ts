@@ -125,12 +125,12 @@ export const doctorMutants: readonly Mutant[] = [
       'failover-reported',
       'a request that a failover has delayed is reported',
       {
-        file: 'src/policies/doctor/recent-requests.ts',
-        from: 'nowMs - untilMs <= limits.retryMsMax',
+        file: reporter,
+        from: 'this.#hasArrivedInTime(lapse) || this.#mayBeDelayed(lapse)',
         to: 'false',
       },
       3,
     ),
-    seed: 6,
+    seed: 11,
   },
 ];
