@@ -257,11 +257,18 @@ test('the shell accepts the commands of Kahuna, and releases its locks at the en
   expect(await print(['get', name])).toBe('free\n');
 });
 
-test.skipIf(lacks('script'))('after Ctrl-D, the shell leaves the terminal on a new line', () => {
+test.skipIf(lacks('script'))('after Ctrl-D, the terminal is on a new line', async () => {
   const command = `'${process.execPath}' '${fencepostCommand}' shell; echo after`;
-  const options = { input: '\x04', env: { ...process.env, ...env } };
-  const { stdout } = spawnSync('script', ['-qec', command, '/dev/null'], options);
-  expect(stdout.toString()).toMatch(/fencepost> .*\r\nafter/);
+  const options = { env: { ...process.env, ...env }, timeout: 100_000 };
+  const child = spawn('script', ['-qec', command, '/dev/null'], options);
+  let output = '';
+  child.stdout.on('data', (bytes) => {
+    output += bytes;
+  });
+  // An earlier Ctrl-D can get lost when the shell switches the terminal to raw mode.
+  await expect.poll(() => output, { timeout: 60_000 }).toContain('fencepost> ');
+  child.stdin.write('\x04');
+  await expect.poll(() => output).toMatch(/fencepost> .*\r\nafter/);
 });
 
 test('the shell reports an error, and returns the exit code of the last command', async () => {
