@@ -1,3 +1,4 @@
+import { assert } from '../base/errors.ts';
 import { type Linked, LinkedList } from '../base/linked-list.ts';
 import { heldBytesOf } from '../commands/connection/client.ts';
 import type { Session } from '../commands/connection/session.ts';
@@ -11,7 +12,11 @@ const closingMsMax = 10_000;
 
 /** The results of the last visit to a session. */
 interface Visit extends Linked<Visit> {
-  readonly session: Session<Connection>;
+  /**
+   * Undefined once it has closed. V8 frees the former entries of a busy map only in a full
+   * collection, and every HTTP request has a session.
+   */
+  session: Session<Connection> | undefined;
   heldBytes: number;
   lastActiveAtMs: number;
   /** The session is visited again when the idle timeout has passed since this time. */
@@ -23,8 +28,7 @@ interface Visit extends Linked<Visit> {
  * idle timeout, so idle connections take no CPU time.
  */
 export class SessionRegistry implements SessionsPort {
-  readonly #sessions = new Map<number, Session<Connection>>();
-  readonly #visits = new Map<Session<Connection>, Visit>();
+  readonly #visits = new Map<number, Visit>();
   readonly #active = new Set<Visit>();
   /** Ordered by `sinceMs`, to within the interval of `sweep`. */
   readonly #byIdleTime = new LinkedList<Visit>();
@@ -33,7 +37,7 @@ export class SessionRegistry implements SessionsPort {
   #onEmpty: (() => void) | undefined;
 
   get size(): number {
-    return this.#sessions.size;
+    return this.#visits.size;
   }
 
   /** Memory used by all connections, as of the last call to `limitMemory`. */
@@ -48,19 +52,18 @@ export class SessionRegistry implements SessionsPort {
   }
 
   find(id: number): Session<Connection> | undefined {
-    return this.#sessions.get(id);
+    return this.#visits.get(id)?.session;
   }
 
   /**
    * Iterates over the sessions in the order in which they connected. Sessions may close during the
    * iteration.
    */
-  all(): Iterable<Session<Connection>> {
-    return this.#sessions.values();
+  *all(): Iterable<Session<Connection>> {
+    for (const { session } of this.#visits.values()) if (session !== undefined) yield session;
   }
 
   add(session: Session<Connection>): void {
-    this.#sessions.set(session.id, session);
     const { lastActiveAtMs } = session;
     const visit: Visit = {
       session,
@@ -70,25 +73,25 @@ export class SessionRegistry implements SessionsPort {
       older: undefined,
       newer: undefined,
     };
-    this.#visits.set(session, visit);
+    this.#visits.set(session.id, visit);
     this.#byIdleTime.add(visit);
   }
 
   /** Includes the session in the checks, until `Connection.tryRest` succeeds. */
   wake(session: Session<Connection>): void {
-    const visit = this.#visits.get(session);
+    const visit = this.#visits.get(session.id);
     if (visit !== undefined) this.#active.add(visit);
   }
 
   remove(session: Session<Connection>): void {
-    const visit = this.#visits.get(session);
+    const visit = this.#visits.get(session.id);
     if (visit === undefined) return;
     this.#heldBytes -= visit.heldBytes;
     this.#active.delete(visit);
     this.#byIdleTime.delete(visit);
-    this.#visits.delete(session);
-    this.#sessions.delete(session.id);
-    if (this.#sessions.size === 0) {
+    this.#visits.delete(session.id);
+    visit.session = undefined;
+    if (this.#visits.size === 0) {
       this.#onEmpty?.();
       this.#onEmpty = undefined;
     }
@@ -96,7 +99,7 @@ export class SessionRegistry implements SessionsPort {
 
   /** Calls `listener` once, as soon as no session is left. */
   onEmpty(listener: () => void): void {
-    if (this.#sessions.size === 0) listener();
+    if (this.#visits.size === 0) listener();
     else this.#onEmpty = listener;
   }
 
@@ -106,7 +109,7 @@ export class SessionRegistry implements SessionsPort {
    */
   sweep(nowMs: number, idleMsMax: number): void {
     for (const visit of this.#active) {
-      const { session } = visit;
+      const session = sessionOf(visit);
       if (session.lastActiveAtMs !== visit.lastActiveAtMs)
         this.#requeue(visit, session.lastActiveAtMs);
       closeIfOverdue(session, nowMs, idleMsMax);
@@ -116,7 +119,7 @@ export class SessionRegistry implements SessionsPort {
       // If the wall clock was set back, a time in the future must not hold up the other sessions.
       if (visit === undefined || Math.abs(nowMs - visit.sinceMs) <= idleMsMax) return;
       this.#requeue(visit, nowMs);
-      closeIfOverdue(visit.session, nowMs, idleMsMax);
+      closeIfOverdue(sessionOf(visit), nowMs, idleMsMax);
     }
   }
 
@@ -127,25 +130,30 @@ export class SessionRegistry implements SessionsPort {
    */
   limitMemory(bytesMax: number, subscriptions: ServerPort['subscriptions']): void {
     for (const visit of this.#active) {
-      const bytes = heldBytesOf(visit.session, subscriptions);
+      const bytes = heldBytesOf(sessionOf(visit), subscriptions);
       this.#heldBytes += bytes - visit.heldBytes;
       visit.heldBytes = bytes;
-      if (visit.session.connection.tryRest()) this.#active.delete(visit);
+      if (sessionOf(visit).connection.tryRest()) this.#active.delete(visit);
     }
     if (this.#heldBytes <= bytesMax) return;
     const visits = [...this.#visits.values()].filter(({ heldBytes }) => heldBytes > 0);
     for (const { session } of visits.sort((one, other) => other.heldBytes - one.heldBytes)) {
       if (this.#heldBytes <= bytesMax) break;
-      session.connection.close('evicted because all clients together exceed maxmemory-clients');
+      session?.connection.close('evicted because all clients together exceed maxmemory-clients');
     }
   }
 
   #requeue(visit: Visit, sinceMs: number): void {
-    visit.lastActiveAtMs = visit.session.lastActiveAtMs;
+    visit.lastActiveAtMs = sessionOf(visit).lastActiveAtMs;
     visit.sinceMs = sinceMs;
     this.#byIdleTime.delete(visit);
     this.#byIdleTime.add(visit);
   }
+}
+
+function sessionOf({ session }: Visit): Session<Connection> {
+  assert(session !== undefined, 'a closed session gets no visit');
+  return session;
 }
 
 function closeIfOverdue(

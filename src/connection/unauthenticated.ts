@@ -20,7 +20,8 @@ export class UnauthenticatedSessions {
   }
 
   add(session: Session): void {
-    this.#excessCounts.set(session, 0);
+    // HTTP has its own limits, and such a session takes no place among `maxclients`.
+    if (!session.isInternal) this.#excessCounts.set(session, 0);
   }
 
   /** Called when a session has authenticated or closed. */
@@ -36,7 +37,6 @@ export class UnauthenticatedSessions {
   makeRoom(nowMs: number): boolean {
     for (const session of this.#excessCounts.keys()) {
       if (nowMs - session.connectedAtMs < limits.loginMs) break;
-      if (session.isInternal) continue;
       session.connection.close('not authenticated while maxclients was reached');
       return true;
     }
