@@ -298,7 +298,7 @@ export class Bootstrap implements WaitingNode {
   }
 
   requestCluster(tokensAbove: number): void {
-    if (this.#isSettled || this.#wasMember) return;
+    if (this.#isSettled || this.#wasMember || this.#members.size > 0) return;
     if (this.#tokensAbove !== undefined && this.#tokensAbove >= tokensAbove) return;
     this.#tokensAbove = tokensAbove;
     const isCreator = this.#options.nodeId === this.#creator;
@@ -438,17 +438,21 @@ export class Bootstrap implements WaitingNode {
     if (this.#founding?.clusterId === member.clusterId) return this.#found();
     // A member that accepted this node's connection has also accepted the claim in its hello.
     const isAdmitted = isDialled && this.#founding === undefined;
-    this.#joins(member.nodeId);
-    if (!isAdmitted) return;
+    if (!isAdmitted) return this.#joins(member.nodeId);
+    this.#members.add(member.nodeId);
     this.#isSettled = true;
     this.#resolve({ kind: 'joined', incarnation: this.#incarnation, member });
   }
 
-  /** Joins a peer's cluster and abandons the one being created. */
+  /**
+   * Joins a peer's cluster and abandons the one being requested or created. If that peer later
+   * loses its data, an old request must not create a cluster, whose tokens would start again.
+   */
   #joins(nodeId: number): void {
     this.#members.add(nodeId);
     this.#waiting.delete(nodeId);
-    if (this.#founding === undefined) return;
+    if (this.#founding === undefined && this.#tokensAbove === undefined) return;
+    this.#tokensAbove = undefined;
     if (!this.#write(() => deleteFounding(this.#options.folder, this.#disk))) return;
     this.#founding = undefined;
     this.#reconnect();

@@ -120,6 +120,22 @@ describe('a new cluster', () => {
     expect(nodes[2]?.reasonToWait()).toBe('no cluster has been created yet');
   });
 
+  test.each([1, 2])('is not created by a request that node %i has refused', async (id) => {
+    const hosts = new Hosts();
+    const nodes = [hosts.start(1), hosts.start(2)];
+    nodes[id - 1]?.requestCluster(0);
+    await hosts.settle();
+    for (const node of nodes) node.linked(memberHello(3, 'old'), false);
+    nodes[id - 1]?.requestCluster(1);
+    await hosts.settle();
+    const emptied = hosts.start(3);
+    await hosts.settle();
+    expect(hosts.foundingIds()).toEqual([undefined, undefined, undefined]);
+    emptied.requestCluster(500);
+    await hosts.settle();
+    expect(hosts.entries.get(1)).toMatchObject({ founding: { tokensAbove: 500 } });
+  });
+
   test('is created only after every node in --peers has replied', async () => {
     const hosts = new Hosts();
     hosts.start(1);

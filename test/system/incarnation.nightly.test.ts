@@ -137,10 +137,13 @@ test('a waiting node answers PING, but obeys only clients with a password', asyn
   expect(await three.ask(1, 'INFO', 'fencepost')).toContain('partitions_ready:0');
   const { code, stderr } = await three.runClusterCommand(1, 'status');
   expect([code, stderr]).toEqual([69, expect.stringMatching(/CLUSTERDOWN waiting for node 2/)]);
-  for (const command of ['SHUTDOWN', 'CONFIG SET maxclients 1', 'CONFIG GET *', 'CLIENT LIST']) {
+  for (const command of ['SHUTDOWN', 'CLIENT LIST']) {
     const refusal = String(await three.ask(1, ...command.split(' ')));
     expect(refusal).toMatch(/CLUSTERDOWN .* log in with the password/);
   }
+  // Libraries send these commands when they connect.
+  for (const command of ['CONFIG SET maxclients 1', 'CONFIG GET *'])
+    await expect(three.ask(1, ...command.split(' '))).rejects.toThrow('the connection ended');
   await three.start(2, [...three.foundingFlags(2), '--requirepass', 'secret']);
   const admin = await three.connect(2);
   for (const request of [
