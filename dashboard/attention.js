@@ -86,7 +86,7 @@ export class Attention extends Component {
     const found = [];
     const path = `v1/locks?sort=${sort}&count=${longLength}`;
     for (const { db } of this.props.databases ?? [{ db: shownDb }]) {
-      const { locks } = await request(path, { db, isScan: sort === 'age' });
+      const { locks } = await request(path, { db, mayBeSlow: sort === 'age' });
       // Ages grow while the next database is read, so compare the times at which they began.
       const nowMs = performance.now();
       for (const lock of locks) found.push({ row: { ...lock, db }, sinceMs: nowMs - ageOf(lock) });

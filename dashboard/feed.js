@@ -3,8 +3,11 @@ import { lockPath, withExactFields } from './names.js';
 /** The server gives up on a partition without a leader after four seconds. */
 const timeoutMs = 6_000;
 
-/** Sorting by age scans every key, which takes seconds for a million. */
-const scanTimeoutMs = 120_000;
+/**
+ * Sorting by age scans every key, which takes seconds for a million. A lock with 10,000 holders has
+ * megabytes of details, which delay the other responses too.
+ */
+const slowTimeoutMs = 120_000;
 
 const pauseMs = 2_000;
 
@@ -57,12 +60,12 @@ export function urlOf(path, db = shownDb) {
  * Sends a request to the HTTP port.
  *
  * @param {string} path
- * @param {RequestInit & { db?: number, isScan?: boolean }} [options]
+ * @param {RequestInit & { db?: number, mayBeSlow?: boolean }} [options]
  * @returns {Promise<any>} the decoded JSON
  * @throws {ResponseError}
  */
-export async function request(path, { db, isScan, ...options } = {}) {
-  const signal = AbortSignal.timeout(isScan ? scanTimeoutMs : timeoutMs);
+export async function request(path, { db, mayBeSlow, ...options } = {}) {
+  const signal = AbortSignal.timeout(mayBeSlow ? slowTimeoutMs : timeoutMs);
   const response = await fetch(urlOf(path, db), { signal, ...options });
   const text = response.status === 204 ? 'null' : await response.text();
   const body = JSON.parse(text, text.includes('Base64"') ? withExactFields : undefined);
@@ -78,7 +81,7 @@ export async function request(path, { db, isScan, ...options } = {}) {
  * @returns {Promise<import('../src/client/lock-details.ts').LockDetails | null>}
  */
 export function findLock(name, db) {
-  return request(lockPath(name), { db }).catch((error) => {
+  return request(lockPath(name), { db, mayBeSlow: true }).catch((error) => {
     if (error instanceof ResponseError && error.status === 404) return null;
     throw error;
   });

@@ -69,7 +69,7 @@ export class LockList extends Component {
       }
     };
     if (sort !== 'all') {
-      const options = { isScan: sort === 'age' };
+      const options = { mayBeSlow: sort === 'age' };
       for (const query of queries) {
         add(await request(`${query}&sort=${sort}&count=${sortedLength}`, options));
       }

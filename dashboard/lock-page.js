@@ -59,8 +59,8 @@ export class LockPage extends Component {
     const { name } = this.props;
     const [lock, { waiters }, { events }] = await Promise.all([
       findLock(name, shownDb),
-      request(lockPath(name, '/waiters')),
-      request(lockPath(name, '/history')),
+      request(lockPath(name, '/waiters'), { mayBeSlow: true }),
+      request(lockPath(name, '/history'), { mayBeSlow: true }),
     ]);
     const otherDbs = [];
     for (const { db } of lock === null ? (this.props.databases ?? []) : []) {

@@ -1,6 +1,7 @@
 import { type Browser, launch, type Page } from 'puppeteer-core';
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 import { Connection } from '../harness/connection.ts';
+import { elapse } from '../harness/elapse.ts';
 import { CarelessClients } from '../harness/locking-bugs.ts';
 import { executablePath, lacksChromium } from './chromium.ts';
 import { HttpServer } from './http-client.ts';
@@ -17,7 +18,9 @@ describe.skipIf(lacksChromium())('an operator reads the dashboard on a phone', (
     page = await browser.newPage();
     await page.setViewport({ width: 390, height: 844 });
     await page.setRequestInterception(true);
-    page.on('request', (request) => {
+    page.on('request', async (request) => {
+      // Longer than the page waits for the cluster's status.
+      if (request.url().includes('/v1/locks/slow')) await elapse(7_000);
       if (!failure?.paths.test(request.url())) return request.continue();
       const { status, code } = failure;
       return request.respond({ status, body: JSON.stringify({ code, detail: `${code} reason` }) });
@@ -47,6 +50,14 @@ describe.skipIf(lacksChromium())('an operator reads the dashboard on a phone', (
     for (const place of ['.lease', '.timeline', 'dialog']) {
       await expect.poll(() => texts(place)).toEqual([expect.stringContaining(token)]);
     }
+  });
+
+  test('a lock is shown even if its holders take long to arrive', { tags: 'nightly' }, async () => {
+    const client = await Connection.open(http.process.port);
+    await client.send('KLOCK', 'slow', 'ann', '600000');
+    client.close();
+    await open('/#/locks/slow');
+    await expect.poll(() => texts('.lease')).toEqual([expect.stringContaining('ann')]);
   });
 
   test('a finding shows its whole first sentence, without the name of the lock', async () => {

@@ -61,6 +61,7 @@ describe.skipIf(lacksChromium())('the dashboard in Chromium', () => {
     for (const each of [client, waiting]) await each.send('AUTH', 'secret');
     browser = await launch({ executablePath, args: ['--no-sandbox'] });
     page = await browser.newPage();
+    page.setDefaultTimeout(100_000);
     await page.authenticate({ username: 'default', password: 'secret' });
     page.on('pageerror', (failure) => failures.push(String(failure)));
     page.on('console', (message) => {
