@@ -98,8 +98,12 @@ describe.runIf(process.platform === 'linux')('without a network, and with an emp
   test('the archive installs, also over itself, and serves a lock and the dashboard', async () => {
     const project = createProject();
     const paths = ['', 'metrics', 'packages/preact.js', 'packages/htm.js', 'packages/uplot.js'];
-    const get = `for (const path of ${JSON.stringify(paths)})
-      console.log((await fetch('http://127.0.0.1:8379/' + path)).status);`;
+    // Node.js 20 doesn't exit while a body is unread.
+    const get = `for (const path of ${JSON.stringify(paths)}) {
+      const response = await fetch('http://127.0.0.1:8379/' + path);
+      await response.arrayBuffer();
+      console.log(response.status);
+    }`;
     writeFileSync(join(project, 'get.mjs'), get);
     const script = `for time in 1 2; do ${install} '${archive()}' > install.log 2>&1; done
       global/bin/fencepost serve --data data --http-port 8379 > server.log 2>&1 &
