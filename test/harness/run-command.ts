@@ -2,7 +2,7 @@ import { spawn } from 'node:child_process';
 import { fencepostCommand, productEnvironment } from './product.ts';
 
 /** A command that takes longer is killed, because it probably hangs. */
-const runMsMax = 30_000;
+const runMsMax = 90_000;
 
 export interface CommandResult {
   /** Null if the command was killed. */

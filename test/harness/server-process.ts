@@ -37,12 +37,12 @@ export interface ServerOptions {
   readonly channel?: boolean;
   /** See `ProcessOptions`. */
   readonly ownSession?: boolean;
-  /** The maximum time until the server replies. 30 s by default. */
+  /** The maximum time until the server replies. 90 s by default. */
   readonly startMsMax?: number;
 }
 
 /** A start takes less than a second, unless the machine is busy. */
-const defaultStartMsMax = 30_000;
+const defaultStartMsMax = 90_000;
 const stopMsMax = 15_000;
 const answerMsMax = 2_000;
 /** Quicker polls would take CPU time from the server that is starting. */

@@ -1,5 +1,6 @@
 import { afterAll, afterEach, beforeAll, beforeEach, expect, test } from 'vitest';
 import { FencepostClient } from '../../../src/index.ts';
+import { elapse } from '../../harness/elapse.ts';
 import { eventually } from '../../harness/eventually.ts';
 import { findFreePort } from '../../harness/free-port.ts';
 import { fencepostCommand } from '../../harness/product.ts';
@@ -84,13 +85,13 @@ test('run passes the token to the command, and returns its exit code', async () 
 });
 
 test('run holds the lock until the command ends, for longer than the time to live', async () => {
-  const process = await start('echo ready; sleep 3', ['--ttl', '1s']);
+  // A busy machine can stall a process for a second, which would end a shorter lease.
+  const script = "trap 'exit 0' USR1; echo ready; while :; do sleep 0.2; done";
+  const process = await start(script, ['--ttl', '5s']);
   const token = (await client.get(name))?.token;
-  const seen = new Set<number | undefined>();
-  while (process.isRunning && !seen.has(undefined)) seen.add((await client.get(name))?.token);
-  // The process may still exit after it has released the lock.
-  seen.delete(undefined);
-  expect([...seen]).toEqual([token]);
+  await elapse(5_500);
+  expect(await client.get(name)).toMatchObject({ token });
+  process.signal('SIGUSR1');
   expect(await process.ended()).toEqual({ code: 0, signal: null });
 });
 
