@@ -5,10 +5,13 @@ import { defineConfig } from 'vitest/config';
  * covers, it tests clients in other languages, which need their own tools (compat/README.md).
  */
 
-/** These exceed their library's timeouts if another test uses the cores. */
-const alone = ['compat/java/fair-lock.foreign.test.ts'];
-/** These run so many processes that other tests would exceed their timeouts. */
-const outages = ['compat/outages/outages.foreign.test.ts'];
+const alone = [
+  // These exceed their timeouts if another test uses the cores. rslock's 500 ms can't be changed.
+  'compat/java/fair-lock.foreign.test.ts',
+  'compat/rust/rust.foreign.test.ts',
+  // This runs so many processes that other tests would exceed their timeouts.
+  'compat/outages/outages.foreign.test.ts',
+];
 
 function project(name: string, include: string[], exclude: string[], groupOrder: number) {
   return {
@@ -30,9 +33,8 @@ export default defineConfig({
   test: {
     globalSetup: ['test/harness/fresh-build.ts'],
     projects: [
-      project('clients', ['compat/**/*.test.ts'], [...alone, ...outages], 0),
-      project('alone', alone, [], 1),
-      project('outages', outages, [], 2),
+      project('clients', ['compat/**/*.test.ts'], alone, 0),
+      { ...project('alone', alone, [], 1), maxWorkers: 1 },
     ].map((test) => ({ test })),
   },
 });

@@ -29,7 +29,7 @@ import org.redisson.config.Config;
 /**
  * Redisson's scripts loop over all waiters, readers or permits, so these tests use thousands of
  * them. The clients connect to the first port in the system property `ports`, and keep Redisson's
- * default timeouts.
+ * default timeouts unless the property `patient` is true.
  */
 @Timeout(480)
 class RedissonScaleTest {
@@ -145,10 +145,14 @@ class RedissonScaleTest {
 
   private static RedissonClient open() {
     var config = new Config();
-    config.useSingleServer()
+    var server = config.useSingleServer()
         .setAddress("redis://127.0.0.1:" + System.getProperty("ports").split(",")[0])
         // Each waiter of a fair lock has its own channel. By default, only 250 can wait.
         .setSubscriptionsPerConnection(COUNT);
+    if (Boolean.getBoolean("patient")) {
+      // The attempts limit how long a command waits for one of the pool's connections.
+      server.setTimeout(60_000).setSubscriptionTimeout(60_000).setRetryAttempts(60);
+    }
     return Redisson.create(config);
   }
 
