@@ -23,6 +23,9 @@ interface Pending {
 
 const retryMs = 1_000;
 
+/** An unrecorded request may have reached no leader, and is not sent again after its reply. */
+const repeatAdvice = 'check FENCEPOST STATUS, and repeat the command if necessary';
+
 const CANNOT_REMOVE_SELF = error('ERR a node cannot remove itself; ask another node to do that');
 
 const TOO_MANY_NODES = error(`ERR a cluster has at most ${limits.peerCountMax} nodes`);
@@ -101,8 +104,12 @@ export class Administration {
   stop(): void {
     const pending = this.#pending;
     this.#pending = [];
-    for (const { done } of pending)
-      done(error('ERR the node is shutting down; the cluster completes the change without it'));
+    for (const { change, done } of pending) {
+      const outlook = this.#isRecorded(change)
+        ? 'the cluster completes the change without it'
+        : `the change is unconfirmed, so ${repeatAdvice}`;
+      done(error(`ERR the node is shutting down; ${outlook}`));
+    }
   }
 
   #send({ change, incarnation }: Pending): void {
@@ -256,6 +263,11 @@ export class Administration {
       lastError === undefined ? '' : `; last error with node ${change.nodeId}: ${lastError}`;
     if (change.kind === 'transfer' || change.kind === 'replace') {
       return error(`ERR the change has not taken effect after ${seconds} seconds${cause}`);
+    }
+    if (!this.#isRecorded(change)) {
+      return error(
+        `ERR the change is unconfirmed after ${seconds} seconds; ${repeatAdvice}${cause}`,
+      );
     }
     const state = `is still in progress after ${seconds} seconds and continues automatically`;
     return error(`ERR the change ${state}; run FENCEPOST STATUS to see its progress${cause}`);
