@@ -281,3 +281,20 @@ describe('a doctor that throws', () => {
     },
   );
 });
+
+test('an interrupted write keeps the uncommitted grants and deletions of earlier turns', () => {
+  const cluster = new FailingCluster();
+  const leader = cluster.node(1);
+  const say = (line: string) => leader.open().say(line);
+  leader.open().ask('SET', 'flushed', 'me');
+  const earlier = ['FLUSHDB', 'SET held me NX', 'HSET hash me 1'].map(say);
+  leader.endTurn();
+  const rebuild = vi.spyOn(Keyspace.prototype, 'rebuild');
+  const send = () => void say('SET k v');
+  cluster.failAt(faults[1].point, () => true, send);
+  const later = ['SETNX flushed you', 'SETNX held you', 'HSETNX hash me 2', 'GET k'].map(say);
+  expect(rebuild).toHaveBeenCalled();
+  expect(earlier.map(plainReply)).toEqual(['waits', 'waits', 'waits']);
+  cluster.settle();
+  expect(later.map(plainReply)).toEqual([1, 0, 0, null]);
+});

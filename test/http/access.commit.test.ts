@@ -93,3 +93,13 @@ test('without a password, host names that a web site can have are refused', asyn
   expect(await statusOf(open, 'fencepost-0.fencepost.default.svc.cluster.local')).toBe(200);
   expect(await statusOf(locked, 'locks.example.com')).toBe(401);
 });
+
+test.each(['Digest default:se:cret', 'default:se:cret', 'Bearer'])(
+  'the authorization %j is refused, even where no password is required',
+  async (authorization) => {
+    for (const server of [open, locked]) {
+      const { status } = await server.ask('GET', '/v1/locks', { headers: { authorization } });
+      expect(status).toBe(401);
+    }
+  },
+);

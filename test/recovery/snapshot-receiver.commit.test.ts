@@ -152,3 +152,18 @@ test('a snapshot with many parts does not leak memory', async () => {
   }
   expect((await heldBytes()) - before).toBeLessThan(25 * partCount);
 });
+
+test('a newer transfer discards the older one first, and takes none of its parts', async () => {
+  const bench = new Bench();
+  for (const transfer of [1, 2]) {
+    bench.begin(transfer);
+    await turnOfLoop();
+    bench.completeCalls();
+    await turnOfLoop();
+    bench.receive({ kind: 'rows', transfer: 1, rows: [] });
+  }
+  bench.receiver.receive(3, { kind: 'end', transfer: 2 });
+  await turnOfLoop();
+  expect(bench.calls).toEqual(['stage', 'abort', 'stage']);
+  expect(bench.answers).toEqual(['taken', 'given-up', 'taken']);
+});

@@ -157,3 +157,39 @@ test('a finished transfer leaves nothing in memory', async () => {
   const before = await heldBytesAfterTransfers();
   expect((await heldBytesAfterTransfers()) - before).toBeLessThan(25 * transferCount);
 });
+
+test.each<[string, (sender: SnapshotSender, partition: Partition) => void]>([
+  ['the follower gives up', (sender) => sender.receive(2, { kind: 'given-up', transfer: 1 })],
+  [
+    'the follower is silent',
+    (sender) => {
+      for (let tick = 0; tick <= limits.snapshotIdleTicksMax; tick += 1) sender.tick();
+    },
+  ],
+  [
+    'the term ends',
+    (sender, { raft }) => {
+      Object.assign(raft, { term: termOf(2) });
+      sender.receive(2, { kind: 'taken', transfer: 1 });
+    },
+  ],
+])('a transfer keeps the log from being compacted until %s', async (_, end) => {
+  const calls: string[] = [];
+  const checkpoint = { index: indexOf(9), term: termOf(1), timeMs: 0, meta: Buffer.from([1]) };
+  const row: KeyAndValue = [Buffer.from([1]), Buffer.alloc(9)];
+  const sender = new SnapshotSender({
+    openSnapshot: async () => ({ checkpoint, read: async () => [row], close: async () => {} }),
+    send: () => true,
+    isLinked: () => true,
+    onProgress: () => undefined,
+    log: () => undefined,
+  });
+  const partition = recordingGroup((call) => calls.push(call));
+  sender.start(partition, { to: replicaOf(2, 1), term: termOf(1), session: 1 });
+  sender.receive(3, { kind: 'given-up', transfer: 1 });
+  await runPendingCallbacks();
+  expect([calls, sender.streamedIndex(0), sender.streamedIndex(1)]).toEqual([[], 9, undefined]);
+  end(sender, partition);
+  await runPendingCallbacks();
+  expect([calls, sender.streamedIndex(0)]).toEqual([['failed'], undefined]);
+});

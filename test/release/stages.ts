@@ -47,7 +47,7 @@ const processSample = [
   'test/cli/quick-start.commit.test.ts',
   'test/cli/demo/dev.nightly.test.ts',
   'test/client/package.nightly.test.ts',
-  'test/http/tls.nightly.test.ts',
+  'test/http/tls.commit.test.ts',
   'test/server/tls.commit.test.ts',
   'test/transport/tls.commit.test.ts',
 ];

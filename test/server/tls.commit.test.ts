@@ -12,7 +12,12 @@ import { parseAclFile } from '../../src/commands/users/users.ts';
 import { Config } from '../../src/config/config.ts';
 import { ConnectionBudget } from '../../src/server/connection-budget.ts';
 import type { ListenerSettings } from '../../src/server/listener.ts';
-import { CertificateFiles, clientCertificatesOf, openCertificates } from '../../src/server/tls.ts';
+import {
+  CertificateFiles,
+  checkPeerCertificates,
+  clientCertificatesOf,
+  openCertificates,
+} from '../../src/server/tls.ts';
 import { TestAuthority } from '../harness/certificates.ts';
 import { eventually } from '../harness/eventually.ts';
 import { sha256Hex } from '../harness/request.ts';
@@ -257,4 +262,43 @@ test('settings that conflict or lack the files they need are refused', () => {
   expect(() => open({ ...files, ...others })).toThrow('TLS certificates: ');
   const conflict = { 'tls-auth-clients': 'no', 'tls-auth-clients-user': 'CN' };
   expect(() => open({ ...files, ...conflict })).toThrow('CN needs client certificates');
+});
+
+test('CONFIG SET replaces the authority of clients, unless its file is broken', async () => {
+  const file = join(authority.folder, 'clients.crt');
+  copyFileSync(authority.cert, file);
+  const { port, certificates } = await start({ 'tls-ca-cert-file': file });
+  certificates.stop();
+  const clients = [serverPaths, stranger.issue('client')].map(withCertificate);
+  const replies = () => Promise.all(clients.map(async (it) => ask(await dial(port, it), 'PING')));
+  const reload = () => certificates.reloadFor([['tls-ca-cert-file', file]]);
+  writeFileSync(file, '');
+  expect(reload()).toMatchObject({ kind: 'error' });
+  expect(await replies()).toEqual(['+PONG\r\n', '']);
+  copyFileSync(stranger.cert, file);
+  expect(reload()).toBeUndefined();
+  expect(await replies()).toEqual(['', '+PONG\r\n']);
+});
+
+test('a cluster node refuses a certificate with which it could not log in to a peer', async () => {
+  const settings = { 'tls-cluster': 'yes', peers: '1=127.0.0.1:1,2=127.0.0.1:2' };
+  const check = ({ cert, key }: typeof serverPaths) => {
+    const files = {
+      'tls-cert-file': cert,
+      'tls-key-file': key,
+      'tls-ca-cert-file': authority.cert,
+    };
+    const config = new Config(new Map(Object.entries({ ...settings, ...files })));
+    const certificates = openCertificates(config, pino({ level: 'silent' }));
+    certificates?.stop();
+    return checkPeerCertificates(config, certificates);
+  };
+  await check(serverPaths);
+  await expect(check(authority.issueFor('serverAuth'))).rejects.toThrow(/nodes can't connect/);
+});
+
+test('a client without a certificate gets no user from tls-auth-clients-user', async () => {
+  const settings = { 'tls-auth-clients-user': 'CN', 'tls-auth-clients': 'optional' };
+  const { port } = await start(settings, { passwordRequired: true });
+  expect(await ask(await dial(port, trusted), 'PING')).toMatch(/^-NOAUTH/);
 });

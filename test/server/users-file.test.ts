@@ -2,9 +2,10 @@ import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { pino } from 'pino';
-import { expect, onTestFinished, test } from 'vitest';
+import { expect, onTestFinished, test, vi } from 'vitest';
 import { Config } from '../../src/config/config.ts';
-import { createUsers, UsersFileWatch } from '../../src/server/users.ts';
+import { createUsers, followUsers, UsersFileWatch } from '../../src/server/users.ts';
+import { openSingle } from '../harness/small-cluster.ts';
 
 const textOf = (password: string) => `user default off\nuser app on >${password} ~* +@lock\n`;
 
@@ -27,7 +28,7 @@ function open() {
     users.follow({ list: () => leases } as unknown as Parameters<typeof users.follow>[0]);
   };
   const passwords = () => ['old', 'new'].filter((each) => users.logIn('app', each));
-  return { users, watch, stateWith, storeFile, passwords };
+  return { users, read, watch, stateWith, storeFile, passwords };
 }
 
 test('a changed file applies until the cluster has users, unless it is empty', () => {
@@ -59,3 +60,46 @@ test.each(['>new\t-flushall', '>new ~*\u00a0-flushall'])(
     expect([stateWith(`user app on +@all ${rules}`), passwords()]).toEqual(['unreadable', ['old']]);
   },
 );
+
+/** Returns a node with the users of a file, and a function that applies them as a start does. */
+function openNode() {
+  vi.useFakeTimers();
+  onTestFinished(() => void vi.useRealTimers());
+  const opened = open();
+  const { users, watch } = opened;
+  const { node } = openSingle({ server: { users } });
+  const run = (): void => {
+    vi.runOnlyPendingTimers();
+    node.cluster.run(200);
+  };
+  const start = async (loadsFile: boolean): Promise<void> => {
+    const running = node as unknown as Parameters<typeof followUsers>[0];
+    const log = pino({ level: 'silent' });
+    const following = followUsers(running, node.services, { loadsFile, watch, log });
+    node.cluster.run(200);
+    await following;
+    run();
+  };
+  return { ...opened, start, run };
+}
+
+test('a file that breaks during the first start is stored only after its repair', async () => {
+  const { users, stateWith, passwords, start, run } = openNode();
+  stateWith('nonsense');
+  await start(false);
+  expect(users.areStored).toBe(false);
+  stateWith(textOf('new'));
+  run();
+  expect([users.areStored, passwords()]).toEqual([true, ['new']]);
+});
+
+test('a start replaces the stored users with those of the file only on request', async () => {
+  const { users, read, passwords, stateWith, start } = openNode();
+  await start(false);
+  stateWith(textOf('new'));
+  users.setFirst(read().first);
+  await start(false);
+  expect(passwords()).toEqual(['old']);
+  await start(true);
+  expect(passwords()).toEqual(['new']);
+});

@@ -216,6 +216,21 @@ describe('fencepost repair', () => {
     }
   });
 
+  test('continues from the checkpoint if the entries directly after it are missing', async () => {
+    const folder = temporaryFolder();
+    await writeData(folder);
+    const last = change(folder, 'payload 4');
+    for (let at = 1; segmentPath(folder, at) <= last; at += 1) fs.rmSync(segmentPath(folder, at));
+    // The identity file would show that the first segment is missing.
+    fs.rmSync(path.join(folder, 'identity'));
+    await expect(openStore({ folder })).rejects.toMatchObject({ code: 'DATA_DAMAGED' });
+    expect(await run(folder, { yes: true })).toMatchObject({ code: 0 });
+    const store = await openStore({ folder });
+    expect(summarize(store.recovered.get(0))).toMatchObject({ checkpoint: 3, entries: [] });
+    expect(store.identity.lostToken).toBeGreaterThan(0);
+    await store.close();
+  });
+
   test('rebuilds the identity file from the log if it is unreadable', async () => {
     const folder = temporaryFolder();
     const create = { clusterId: 'cd'.repeat(16), nodeId: 1 };

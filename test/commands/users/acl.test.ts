@@ -51,3 +51,32 @@ test.each([
   expect(acl(line)).toMatch(reason);
   expect([acl('USERS'), acl('LIST')]).toEqual([['app', 'default'], before]);
 });
+
+test.each([
+  ['GET app:1', /^OK$/],
+  ['FLUSHALL', /no permissions to run the 'flushall' command/],
+  ['DEL app:1', /no permissions to access the 'app:1' key/],
+  ['GET other', /no permissions to access the 'other' key/],
+  ['SET read:1 a', /no permissions to access the 'read:1' key/],
+  ['DEL temporary:1', /^OK$/],
+  ['PUBLISH other a', /no permissions to access the 'other' channel/],
+])('ACL DRYRUN predicts whether a user may send %s', (line, verdict) => {
+  const client = openSingle();
+  const ask = (words: string) => String(shownReply(client.ask(...words.split(' '))));
+  ask('ACL SETUSER app on >secret ~app:* %R~read:* +get +set +publish (+del ~temporary:*)');
+  const predicted = ask(`ACL DRYRUN app ${line}`);
+  expect(predicted).toMatch(verdict);
+  expect(ask('AUTH app secret')).toBe('OK');
+  expect(ask(line).startsWith('NOPERM')).toBe(predicted !== 'OK');
+});
+
+test('ACL SAVE reports a file that it could not write', () => {
+  const write = (): never => {
+    throw new Error('read-only');
+  };
+  const users = new Users({
+    sha256Hex: String,
+    file: { path: 'users.acl', read: () => '', write },
+  });
+  expect(shownReply(openSingle({ server: { users } }).ask('ACL', 'SAVE'))).toMatch(/^ERR .*save/);
+});

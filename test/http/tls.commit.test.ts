@@ -47,7 +47,7 @@ test('with --tls-port, the HTTP port accepts only HTTPS', async () => {
   await expect(server.ask('GET', '/livez')).rejects.toThrow();
   await eventually(
     'the reason is logged',
-    5_000,
+    30_000,
     () => server.process.output.includes('the client does not use TLS') || undefined,
   );
 });

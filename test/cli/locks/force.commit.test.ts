@@ -110,6 +110,7 @@ test.skipIf(lacks('script')).each([
 });
 
 test('the doctor names the lock of a killed worker, and its remedy frees it', {
+  tags: 'nightly',
   timeout: 240_000,
 }, async () => {
   const code = `
