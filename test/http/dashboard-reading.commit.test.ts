@@ -1,7 +1,6 @@
-import { type Browser, launch, type Page } from 'puppeteer-core';
-import { afterAll, beforeAll, describe, expect, test } from 'vitest';
+import { type Browser, type HTTPRequest, launch, type Page } from 'puppeteer-core';
+import { afterAll, beforeAll, describe, expect, onTestFinished, test } from 'vitest';
 import { Connection } from '../harness/connection.ts';
-import { elapse } from '../harness/elapse.ts';
 import { CarelessClients } from '../harness/locking-bugs.ts';
 import { executablePath, lacksChromium } from './chromium.ts';
 import { HttpServer } from './http-client.ts';
@@ -11,6 +10,8 @@ describe.skipIf(lacksChromium())('an operator reads the dashboard on a phone', (
   let browser: Browser;
   let page: Page;
   let failure: { paths: RegExp; status: number; code: string } | undefined;
+  /** All requests from the first one for the lock `slow` on. */
+  const delayed: HTTPRequest[] = [];
 
   beforeAll(async () => {
     http = await HttpServer.start({ args: ['--tokens-above', 'now'] });
@@ -18,9 +19,9 @@ describe.skipIf(lacksChromium())('an operator reads the dashboard on a phone', (
     page = await browser.newPage();
     await page.setViewport({ width: 390, height: 844 });
     await page.setRequestInterception(true);
-    page.on('request', async (request) => {
-      // Longer than the page waits for the cluster's status.
-      if (request.url().includes('/v1/locks/slow')) await elapse(7_000);
+    page.on('request', (request) => {
+      if (delayed.length > 0 || request.url().includes('/v1/locks/slow'))
+        return delayed.push(request);
       if (!failure?.paths.test(request.url())) return request.continue();
       const { status, code } = failure;
       return request.respond({ status, body: JSON.stringify({ code, detail: `${code} reason` }) });
@@ -56,7 +57,14 @@ describe.skipIf(lacksChromium())('an operator reads the dashboard on a phone', (
     const client = await Connection.open(http.process.port);
     await client.send('KLOCK', 'slow', 'ann', '600000');
     client.close();
+    onTestFinished(async () => {
+      await page.goto('about:blank');
+      delayed.length = 0;
+    });
     await open('/#/locks/slow');
+    await expect.poll(() => texts('.health b')).toEqual(['No connection to this node']);
+    const ofLock = delayed.filter((request) => request.url().includes('/v1/locks/slow'));
+    for (const request of ofLock.slice(0, 3)) await request.continue();
     await expect.poll(() => texts('.lease')).toEqual([expect.stringContaining('ann')]);
   });
 

@@ -1,6 +1,5 @@
 import { afterAll, afterEach, beforeAll, beforeEach, expect, test } from 'vitest';
 import { FencepostClient } from '../../../src/index.ts';
-import { elapse } from '../../harness/elapse.ts';
 import { eventually } from '../../harness/eventually.ts';
 import { findFreePort } from '../../harness/free-port.ts';
 import { fencepostCommand } from '../../harness/product.ts';
@@ -89,7 +88,8 @@ test('run holds the lock until the command ends, for longer than the time to liv
   const script = "trap 'exit 0' USR1; echo ready; while :; do sleep 0.2; done";
   const process = await start(script, ['--ttl', '5s']);
   const token = (await client.get(name))?.token;
-  await elapse(5_500);
+  const heldMs = async () => (await client.get(name))?.holders[0]?.heldMs;
+  await expect.poll(heldMs, { interval: 250 }).toBeGreaterThan(5_500);
   expect(await client.get(name)).toMatchObject({ token });
   process.signal('SIGUSR1');
   expect(await process.ended()).toEqual({ code: 0, signal: null });
