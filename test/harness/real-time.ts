@@ -16,3 +16,8 @@ export function expectRealTimeBelow(measured: number, max: number): void {
 export function pauseProcess(ms: number): void {
   Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, ms);
 }
+
+/** With these variables, a busy machine causes no election, except in the stage `timing`. */
+export const patientUnlessTimed: Readonly<Record<string, string>> = checksRealTime
+  ? {}
+  : { NODE_OPTIONS: `--import=${new URL('patient-node.js', import.meta.url)}` };

@@ -7,7 +7,7 @@ import { elapse, monotonicMs } from '../harness/elapse.ts';
 import { eventually } from '../harness/eventually.ts';
 import { NodeGroup } from '../harness/node-group.ts';
 import { repositoryFolder } from '../harness/product.ts';
-import { checksRealTime } from '../harness/real-time.ts';
+import { patientUnlessTimed } from '../harness/real-time.ts';
 import { buildRelease, lacksRelease, lastRelease, type Release } from '../harness/release-build.ts';
 import { restartWithChangedLock } from './changed-log.ts';
 import { ListLocks, listVoteRecords, uniqueOwners } from './list-locks.ts';
@@ -15,8 +15,6 @@ import { MixedLoad } from './mixed-load.ts';
 
 const ids = [1, 2, 3];
 const settleMsMax = 60_000;
-
-const patientNode = new URL('../harness/patient-node.js', import.meta.url);
 
 /** A release that a cluster goes through, and the protocol version that it has afterwards. */
 interface Step {
@@ -115,11 +113,7 @@ async function startUnderLoad(release: Release) {
     build: await buildRelease(release),
     partitionCount: 2,
     args: ['--command-time-limit', '1000'],
-    // On an idle machine, the nodes keep the timeouts that users have.
-    env: {
-      FENCEPOST_UNIQUE_OWNERS: uniqueOwners,
-      ...(!checksRealTime && { NODE_OPTIONS: `--import=${patientNode}` }),
-    },
+    env: { FENCEPOST_UNIQUE_OWNERS: uniqueOwners, ...patientUnlessTimed },
   });
   const load = new MixedLoad();
   onTestFinished(async ({ task }) => {

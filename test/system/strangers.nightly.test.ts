@@ -5,6 +5,7 @@ import { encodeGreeting } from '../../src/transport/handshake.ts';
 import { frameOf } from '../../src/transport/peer-connection.ts';
 import { eventually } from '../harness/eventually.ts';
 import { NodeGroup } from '../harness/node-group.ts';
+import { patientUnlessTimed } from '../harness/real-time.ts';
 import { Stranger } from '../transport/stranger.ts';
 import { MixedLoad } from './mixed-load.ts';
 
@@ -12,7 +13,7 @@ let group: NodeGroup;
 let load: MixedLoad;
 
 beforeAll(async () => {
-  group = await NodeGroup.start();
+  group = await NodeGroup.start({ env: patientUnlessTimed });
   load = await MixedLoad.start(group, [1, 2, 3]);
 });
 
@@ -20,12 +21,6 @@ afterAll(async () => {
   await load.stop();
   await group.stop();
 });
-
-/**
- * On an overloaded machine, a leader can also lose its followers without a stranger, but hardly
- * three times in a row.
- */
-const patient = { retry: 2 };
 
 /** Calls `use`, and checks that clients aren't affected and no elections happen. */
 async function undisturbed(use: () => Promise<void>): Promise<void> {
@@ -40,7 +35,7 @@ async function dial(id: number): Promise<Stranger> {
 }
 
 async function logged(id: number, line: RegExp): Promise<void> {
-  await eventually(`node ${id} logs ${line}`, 5_000, () =>
+  await eventually(`node ${id} logs ${line}`, 30_000, () =>
     line.test(group.server(id).output) ? true : undefined,
   );
 }
@@ -50,21 +45,17 @@ test.each([
   ['a command', '*1\r\n$4\r\nPING\r\n'],
   ['an inline command', 'SET lock:1 stolen\r\n'],
   ['an HTTP request', 'GET / HTTP/1.1\r\nHost: fencepost\r\n\r\n'],
-])(
-  'the peer port closes a connection that sends %s, without a reply',
-  patient,
-  async (_name, bytes) => {
-    await undisturbed(async () => {
-      const stranger = await dial(1);
-      stranger.write(bytes);
-      await stranger.ended();
-      expect(stranger.receivedBytes).toBe(0);
-      await logged(1, /warn +closed a connection to the peer port: no valid handshake/);
-    });
-  },
-);
+])('the peer port closes a connection that sends %s, without a reply', async (_name, bytes) => {
+  await undisturbed(async () => {
+    const stranger = await dial(1);
+    stranger.write(bytes);
+    await stranger.ended();
+    expect(stranger.receivedBytes).toBe(0);
+    await logged(1, /warn +closed a connection to the peer port: no valid handshake/);
+  });
+});
 
-test('a peer with an unsupported protocol version is rejected and logged', patient, async () => {
+test('a peer with an unsupported protocol version is rejected and logged', async () => {
   await undisturbed(async () => {
     const stranger = await dial(2);
     stranger.write(frameOf(encodeGreeting({ oldest: 99, current: 99 }, Buffer.alloc(32, 'n')), 0));
@@ -73,7 +64,7 @@ test('a peer with an unsupported protocol version is rejected and logged', patie
   });
 });
 
-test('a peer with the wrong secret is rejected and logged', patient, async () => {
+test('a peer with the wrong secret is rejected and logged', async () => {
   await undisturbed(async () => {
     const address = { host: '127.0.0.1', port: group.place(3).peerPort };
     await expect(Stranger.linked(address, 2)).rejects.toThrow('refused');
