@@ -18,8 +18,13 @@ export function isStale(root: string): boolean {
   // The build writes this file last, and only if it has succeeded.
   const built = statSync(join(root, 'dist/library/package.json'), { throwIfNoEntry: false });
   if (built === undefined) return true;
+  const files = ['src', 'bin'].flatMap((folder) =>
+    ['.', ...readdirSync(join(root, folder), { recursive: true, encoding: 'utf8' })].map((path) =>
+      join(folder, path),
+    ),
+  );
   // A folder's time changes with a deletion. Unlike `mtime`, `ctime` is never set to the past.
-  return ['.', ...readdirSync(join(root, 'src'), { recursive: true, encoding: 'utf8' })].some(
-    (path) => statSync(join(root, 'src', path)).ctimeMs > built.mtimeMs,
+  return [...files, 'package-lock.json'].some(
+    (path) => statSync(join(root, path)).ctimeMs > built.mtimeMs,
   );
 }
