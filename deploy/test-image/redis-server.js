@@ -35,11 +35,16 @@ async function main(args) {
 /** The file's settings become flags too, because the image's variables would override them. */
 function flagsOf(args) {
   const file = args[0]?.startsWith('-') ? undefined : args[0];
-  const values =
+  const parts =
     file === undefined
-      ? [...readOptions(args)]
-      : [...readConfigFile(file, readFileSync).values, ...readOptions(args.slice(1))];
-  const flags = values.map(([name, value]) => [findSetting(name).flag, value]);
+      ? [readOptions(args)]
+      : [readConfigFile(file, readFileSync), readOptions(args.slice(1))];
+  const values = new Map(parts.flatMap((part) => [...part.values]));
+  const hasSocket = parts.some(({ ignored }) => ignored.has('unixsocket'));
+  if (hasSocket && values.get('port') === '0' && !Number(values.get('tls-port'))) {
+    throw new BadOptionsError(['unixsocket is not supported; choose another port than 0']);
+  }
+  const flags = [...values].map(([name, value]) => [findSetting(name).flag, value]);
   return { ...Object.fromEntries(flags), config: file };
 }
 
@@ -49,14 +54,12 @@ function readOptions(args) {
   // Testcontainers for Node.js puts a name and its value into one argument, so that isn't quoted.
   const text = args.map((arg) => (arg.startsWith('--') ? `\n${arg}` : quoteText(arg))).join(' ');
   const readFile = (path) => (path === source ? text.trimStart() : readFileSync(path));
-  const { values, ignored } = readConfigFile(source, readFile);
-  if (ignored.has('unixsocket') && values.get('port') === '0' && !Number(values.get('tls-port'))) {
-    throw new BadOptionsError(['--unixsocket is not supported; choose another port than 0']);
-  }
+  const { values, ignored, warnings } = readConfigFile(source, readFile);
+  for (const warning of warnings) console.log(`# ${warning}`);
   if (ignored.size > 0) {
     console.log(`# Ignoring options that have no meaning here: ${[...ignored].join(', ')}`);
   }
-  return values;
+  return { values, ignored };
 }
 
 /** A test may mount a folder of any user, and must be able to delete the server's files later. */

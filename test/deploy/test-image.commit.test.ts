@@ -73,11 +73,18 @@ test("a file overrides the image's variables, and an option overrides the file",
 
 test.each([
   ['--replicaof 127.0.0.1 1 --apendonly no', /'replicaof' is not supported.*\n.*'apendonly'/],
-  ['--port 0 --unixsocket redis.sock', /--unixsocket is not supported/],
+  ['--port 0 --unixsocket redis.sock', /unixsocket is not supported/],
 ])('the server refuses %s, as it does in a file', async (options, reason) => {
-  const { code, output } = await start(...options.split(' ')).exited;
-  expect(code).toBe(exitCodes.usage);
-  expect(output).toMatch(reason);
+  fs.writeFileSync(join(folder, 'redis.conf'), options.replaceAll('--', '\n'));
+  for (const args of [options.split(' '), ['redis.conf']]) {
+    const { code, output } = await start(...args).exited;
+    expect(code).toBe(exitCodes.usage);
+    expect(output).toMatch(reason);
+  }
+});
+
+test('an option gets the warning that a file would get', async () => {
+  expect((await startServer('--requirepass', 'abc ')).output()).toContain('the password includes');
 });
 
 async function startServer(...args: string[]) {
