@@ -32,7 +32,8 @@ export interface RivalOptions {
   readonly releases: ReleaseCheck;
 }
 
-const servedMsMax = 60_000;
+/** Ends a test in which the lock is stuck. The rate of turns depends on the machine. */
+const turnMsMax = 60_000;
 const waitMs = 1_000;
 /** Client and server both truncate times to milliseconds. */
 const roundingMs = 2;
@@ -76,9 +77,11 @@ export class Rivals {
   }
 
   async #untilTurns(kind: RivalKind, count: number): Promise<void> {
-    const goal = this.#turns[kind] + count;
-    const look = () => this.#turns[kind] >= goal || undefined;
-    await eventually(`${count} turns of the rivals`, servedMsMax, look);
+    const before = this.#turns[kind];
+    for (let turn = 1; turn <= count; turn += 1) {
+      const look = () => this.#turns[kind] >= before + turn || undefined;
+      await eventually(`turn ${turn} of ${count} (${kind})`, turnMsMax, look);
+    }
   }
 
   async #compete(session: LockSession, kind: RivalKind, waits: boolean): Promise<void> {
