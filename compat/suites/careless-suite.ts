@@ -50,7 +50,7 @@ export interface CarelessOptions {
   readonly isPooled?: boolean;
   /** Set if all holders store the same value, as the clients of a throttle do. */
   readonly hasConstantValue?: boolean;
-  /** Set if an extension is a `SET XX` with a new value, which replaces the owner. */
+  /** Set if an extension is a `SET XX` with the holder's value, which replaces the owner. */
   readonly extendsWithSet?: boolean;
 }
 
@@ -108,7 +108,10 @@ export function describeCarelessClient(client: LockClient, options: CarelessOpti
         check('the guard applies a longer expiry', 'guarded', appliesExtension);
         if (areDistinct) check('the guard blocks a shorter expiry', 'guarded', blocksExtension);
       } else if (hasDifferentNames) {
-        check('the guard refuses a late SET XX', 'guarded', blocksExtension);
+        // The request names the owner of the ended lease, which proves the overlap.
+        check('the guard refuses a late SET XX', 'guarded', (setup) =>
+          blocksExtension(setup, { isSerious: true }),
+        );
       } else {
         check("the guard accepts a SET XX from the holder's client", 'guarded', appliesExtension);
       }
@@ -196,7 +199,7 @@ async function appliesExtension(setup: Setup): Promise<void> {
   expect(await setup.scene.observer.call('PTTL', setup.key)).toBeGreaterThan(longTtlMs);
 }
 
-async function blocksExtension(setup: Setup): Promise<void> {
+async function blocksExtension(setup: Setup, { isSerious = false } = {}): Promise<void> {
   const { lateName } = setup;
   const { late, next } = await overtake(setup);
   const before = await observe(setup);
@@ -207,7 +210,7 @@ async function blocksExtension(setup: Setup): Promise<void> {
   await next.release();
   expect((await observe(setup)).owner, 'the owner after its own release').toBeNull();
   expect(await setup.scene.findings()).toMatchObject([
-    { clientName: lateName, isSerious: false, guarded: 1 },
+    { clientName: lateName, isSerious, guarded: 1 },
   ]);
 }
 
