@@ -9,7 +9,8 @@ const alone = [
   // These exceed their timeouts if another test uses the cores. rslock's 500 ms can't be changed.
   'compat/java/fair-lock.foreign.test.ts',
   'compat/rust/rust.foreign.test.ts',
-  // This runs so many processes that other tests would exceed their timeouts.
+  // These run so many processes that two of them would overload the nodes that should be healthy.
+  'compat/node-faults/*.foreign.test.ts',
   'compat/outages/outages.foreign.test.ts',
 ];
 

@@ -468,10 +468,7 @@ async function holdsMajority(
 
 async function startRivals(context: ListContext, name: string, fault?: Fault): Promise<Rivals> {
   const { observer, hasDatabases } = context;
-  const limit = (endpoint: Endpoint): Endpoint =>
-    fault?.kind === 'frozen' ? { ...endpoint, timeoutMs } : endpoint;
-  const endpoints =
-    fault && hasDatabases ? listForFault(context, fault) : mapList(context.endpoints, limit);
+  const endpoints = fault === undefined ? context.endpoints : listForRivals(context, fault);
   const rival = { ...context, options: { ...context.options, returnsAtMajority: false } };
   const key = context.client.storedKey?.(name) ?? name;
   const releases = new ReleaseCheck({
@@ -491,6 +488,13 @@ async function startRivals(context: ListContext, name: string, fault?: Fault): P
   });
   onTestFinished(() => rivals.stop());
   return rivals;
+}
+
+/** A frozen leader delays every node, so rivals that share one lease give up on each of them. */
+function listForRivals(context: ListContext, fault: Fault): ListContext['endpoints'] {
+  const delaysAll = fault.kind === 'frozen' && fault.nodeIds.includes(fault.leader);
+  const nodeIds = delaysAll && !context.hasDatabases ? context.group.ids : fault.nodeIds;
+  return listForFault(context, { ...fault, nodeIds });
 }
 
 /** Requests that were lost or late may keep a lock, but only for its time to live. */

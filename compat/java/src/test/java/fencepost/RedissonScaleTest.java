@@ -111,7 +111,8 @@ class RedissonScaleTest {
   @Test
   void rateLimiterGrantsAndReclaimsPermits() throws Exception {
     var rate = 5_000;
-    var interval = Duration.ofSeconds(30);
+    // However slow the machine is, no permit returns while the workers take them.
+    var interval = Duration.ofHours(1);
     assertTrue(first.getRateLimiter(name).trySetRate(RateType.OVERALL, rate, interval));
     var granted = new AtomicInteger();
     var workers = IntStream.range(0, 16).<Callable<Void>>mapToObj(worker -> () -> {
@@ -122,8 +123,12 @@ class RedissonScaleTest {
     for (var worker : threads.invokeAll(workers.toList())) worker.get();
     assertEquals(rate, granted.get());
 
-    SECONDS.sleep(interval.toSeconds() + 1);
+    // Unlike `setRate`, this keeps the permits that have been granted.
+    var settings = first.<String, String>getMap(name, StringCodec.INSTANCE);
+    var usual = settings.put("interval", "1000");
+    SECONDS.sleep(2);
     assertTrue(second.getRateLimiter(name).tryAcquire(rate));
+    settings.put("interval", usual);
     assertFalse(first.getRateLimiter(name).tryAcquire());
   }
 
