@@ -157,7 +157,11 @@ export class Feed {
       this.error = error;
       this.#onChange();
       const tookMs = error === undefined || isScan ? performance.now() - startMs : 0;
-      await pause(Math.max(pauseMs, (isScan ? pausePerScan : pausePerResponse) * tookMs));
+      // A response may have waited for a paused node, which must not leave the page outdated.
+      const restMs = isScan
+        ? pausePerScan * tookMs
+        : pausePerResponse * Math.min(tookMs, timeoutMs);
+      await pause(Math.max(pauseMs, restMs));
     }
   }
 
