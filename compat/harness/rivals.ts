@@ -1,6 +1,7 @@
 import { setTimeout as delay } from 'node:timers/promises';
 import { messageOf } from '../../src/base/errors.ts';
 import { eventually } from '../../test/harness/eventually.ts';
+import { expectRealTimeBelow } from '../../test/harness/real-time.ts';
 import { type HeldLock, type LockSession, pollMs } from '../adapters/lock-client.ts';
 import type { ReleaseCheck } from '../suites/lost-releases.ts';
 
@@ -32,7 +33,7 @@ export interface RivalOptions {
   readonly releases: ReleaseCheck;
 }
 
-/** Ends a test in which the lock is stuck. The rate of turns depends on the machine. */
+/** Ends a test in which the lock is stuck. In the stage `timing`, it bounds all turns together. */
 const turnMsMax = 60_000;
 const waitMs = 1_000;
 /** Client and server both truncate times to milliseconds. */
@@ -77,11 +78,13 @@ export class Rivals {
   }
 
   async #untilTurns(kind: RivalKind, count: number): Promise<void> {
+    const startMs = performance.now();
     const before = this.#turns[kind];
     for (let turn = 1; turn <= count; turn += 1) {
       const look = () => this.#turns[kind] >= before + turn || undefined;
       await eventually(`turn ${turn} of ${count} (${kind})`, turnMsMax, look);
     }
+    expectRealTimeBelow(performance.now() - startMs, turnMsMax);
   }
 
   async #compete(session: LockSession, kind: RivalKind, waits: boolean): Promise<void> {

@@ -52,10 +52,11 @@ const processSample = [
   'test/transport/tls.commit.test.ts',
 ];
 
-/** These measure how long a failover takes, or depend on a library's timeouts under a high load. */
+/** These time a failover or the rivals' turns, or keep a library's timeouts under a high load. */
 const timedClients = [
   'compat/discovery/discovery.foreign.test.ts',
   'compat/java/fair-lock.foreign.test.ts',
+  'compat/redlock5/redlock5.commit.test.ts',
 ];
 
 /** The supported versions, including the Dockerfile's. */

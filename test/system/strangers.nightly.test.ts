@@ -25,9 +25,15 @@ afterAll(async () => {
 /** Calls `use`, and checks that clients aren't affected and no elections happen. */
 async function undisturbed(use: () => Promise<void>): Promise<void> {
   const termsBefore = (await group.replicas(1)).map(({ term }) => term);
+  const lostBefore = lostLinks();
   await use();
   await load.progress();
   expect((await group.replicas(1)).map(({ term }) => term)).toEqual(termsBefore);
+  expect(lostLinks()).toEqual(lostBefore);
+}
+
+function lostLinks(): readonly string[] {
+  return group.ids.flatMap((id) => group.server(id).output.match(/link to a peer is down/g) ?? []);
 }
 
 async function dial(id: number): Promise<Stranger> {
