@@ -68,7 +68,7 @@ async function waitUntilOk(waitMs: number, options: CallOptions): Promise<Answer
 
 /**
  * `fencepost cluster add | promote | remove | replace | transfer`: changes the cluster and waits
- * until the change is complete. The cluster completes the change even if this command is
+ * until the change is complete. The cluster completes a recorded change even if this command is
  * interrupted.
  *
  * @param args the subcommand of FENCEPOST and its arguments
