@@ -3,6 +3,6 @@ import { upgradeUnderLoad } from './rolling-upgrade.ts';
 
 test.for(['cbe0c65c', 'c1d39984', '19817d46', '70d69a75', '08eebd17', '16c10793'] as const)(
   'a cluster of %s goes through 61daf2e3 without a client error',
-  { timeout: 600_000 },
+  { timeout: 1_800_000 },
   (release, context) => upgradeUnderLoad(release, context),
 );

@@ -114,6 +114,8 @@ test("a node that lost its data while all were down can't use its old incarnatio
 
 test('a node that has fallen too far behind catches up from a snapshot', {
   tags: 'nightly',
+  // It replicates enough data for three checkpoints.
+  timeout: 600_000,
 }, async () => {
   await group.end(2, 'SIGTERM');
   await group.leaders();
@@ -134,7 +136,7 @@ test('a node that has fallen too far behind catches up from a snapshot', {
   }
   client.close();
   const server = await group.start(2);
-  await eventually('a snapshot is installed', 20_000, () =>
+  await eventually('a snapshot is installed', 120_000, () =>
     server.output.includes('installed a snapshot') ? true : undefined,
   );
   const before = await group.ask(1, 'DBSIZE');

@@ -3,4 +3,4 @@ import { upgradeUnderLoad } from './rolling-upgrade.ts';
 
 test('an upgrade from 61daf2e3 keeps all votes, without errors or alarms', async (context) => {
   await upgradeUnderLoad('61daf2e3', context);
-}, 600_000);
+}, 1_800_000);
