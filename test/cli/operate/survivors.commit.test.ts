@@ -59,7 +59,13 @@ test('an empty node is left out, but a node that withholds its data fails the ba
   fs.rmSync(file);
   for (const id of [3, 4, 5]) await group.end(id, 'SIGKILL');
   fs.rmSync(group.place(3).folder, { recursive: true });
-  for (const id of [2, 3]) await group.start(id);
+  // A leader that hasn't stepped down yet would bring node 2 up to date.
+  const leaders = async () => (await group.replicas(1)).map(({ role }) => role === 'leader');
+  await expect.poll(leaders).toEqual([false, false]);
+  await group.start(2);
+  // Without a majority, the empty node may never be admitted.
+  const empty = group.launch(3);
+  await expect.poll(() => empty.output).toMatch(/ready on|this node has no data yet/);
   for (const login of ['', 'late:secret@']) {
     const { code, stderr } = await backUp([1, 2, 3, 4], login);
     expect(stderr).toContain(`because 127.0.0.1:${group.portOf(2)} may have newer data`);
