@@ -5,7 +5,6 @@
  */
 import { readFileSync, statSync } from 'node:fs';
 import { setTimeout as sleep } from 'node:timers/promises';
-import { BadOptionsError } from '../../dist/base/errors.js';
 import { quoteText } from '../../dist/base/lossless-text.js';
 import { reportFailure } from '../../dist/cli/exit-codes.js';
 import { serve } from '../../dist/cli/operate/serve.js';
@@ -42,7 +41,7 @@ function flagsOf(args) {
   const values = new Map(parts.flatMap((part) => [...part.values]));
   const hasSocket = parts.some(({ ignored }) => ignored.has('unixsocket'));
   if (hasSocket && values.get('port') === '0' && !Number(values.get('tls-port'))) {
-    throw new BadOptionsError(['unixsocket is not supported; choose another port than 0']);
+    console.log('# unixsocket is not supported, and port 0 means a random port; choose a port');
   }
   const flags = [...values].map(([name, value]) => [findSetting(name).flag, value]);
   return { ...Object.fromEntries(flags), config: file };

@@ -71,16 +71,21 @@ test("a file overrides the image's variables, and an option overrides the file",
   expect(server.output()).toMatch(/ignoring .* hz/);
 });
 
-test.each([
-  ['--replicaof 127.0.0.1 1 --apendonly no', /'replicaof' is not supported.*\n.*'apendonly'/],
-  ['--port 0 --unixsocket redis.sock', /unixsocket is not supported/],
-])('the server refuses %s, as it does in a file', async (options, reason) => {
+test('the server refuses the options that it refuses in a file', async () => {
+  const options = '--replicaof 127.0.0.1 1 --apendonly no';
   fs.writeFileSync(join(folder, 'redis.conf'), options.replaceAll('--', '\n'));
   for (const args of [options.split(' '), ['redis.conf']]) {
     const { code, output } = await start(...args).exited;
     expect(code).toBe(exitCodes.usage);
-    expect(output).toMatch(reason);
+    expect(output).toMatch(/'replicaof' is not supported.*\n.*'apendonly'/);
   }
+});
+
+test('a file that asks only for a Unix socket gets a warning', async () => {
+  fs.writeFileSync(join(folder, 'redis.conf'), 'port 0\nunixsocket redis.sock\n');
+  const server = start('redis.conf');
+  await expect.poll(() => server.output()).toContain('Ready to accept connections');
+  expect(server.output()).toContain('unixsocket is not supported');
 });
 
 test('an option gets the warning that a file would get', async () => {
