@@ -24,7 +24,7 @@ export const connectionMutants: readonly Mutant[] = [
       from: 'if (!isLarge)',
       to: 'if (true)',
     }),
-    seed: 17,
+    seed: 20,
   },
   mutant('trial-kept', 'a command that runs out of its trial is not rolled back', 1, {
     file: 'src/execution/execution.ts',

@@ -249,6 +249,7 @@ export const leaseMutants: readonly Mutant[] = [
   },
   {
     name: 'ephemeral-token',
+    seed: 213,
     breaks: 'a new leader ignores the token ceiling',
     nodes: 1,
     needs: ['ephemeral-clients', 'power-loss'],
