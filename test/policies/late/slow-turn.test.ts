@@ -7,8 +7,8 @@ import { LATE, setNx, start } from './delays.ts';
 
 test.each([
   { turnMs: 0, isPooled: true, reply: 1 },
-  { turnMs: 200, isPooled: false, reply: 1 },
-  { turnMs: 200, isPooled: true, reply: LATE },
+  { turnMs: 110, isPooled: false, reply: 1 },
+  { turnMs: 110, isPooled: true, reply: LATE },
 ])('a node freezes after it grants a lock in a turn of $turnMs ms; pool: $isPooled', (row) => {
   const { cluster } = start();
   const node = cluster.node(2);
