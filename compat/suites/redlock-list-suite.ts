@@ -283,14 +283,23 @@ const severalKeysCheck: ListCheck = { name: 'takes several keys, or none', run: 
 function contractChecks(library: LockClient): readonly ListCheck[] {
   return contractOf(library).map(({ run, ...check }) => ({
     ...check,
-    run: ({ client, endpoints, observer, options }) =>
-      run({
+    run: async ({ client, endpoints, group, observer, options }) => {
+      // The doctor excuses a late holder if the leader has changed during its lease.
+      if (check.hasLateHolder === true) await pinLeader(group);
+      await run({
         client: { ...client, open: async () => settling(await client.open(...endpoints), options) },
         endpoint: endpoints[0],
         observer,
         isRedlock: true,
-      }),
+      });
+    },
   }));
+}
+
+/** Otherwise, leadership may move to a node a few seconds after that node has started. */
+async function pinLeader(group: NodeGroup): Promise<void> {
+  const leader = await group.leader();
+  expect(await group.ask(leader, 'FENCEPOST', 'TRANSFER', 'ALL', String(leader))).toBe('OK');
 }
 
 function faultCheck(fault: Fault): ListCheck {
