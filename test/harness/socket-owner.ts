@@ -35,6 +35,21 @@ export function countUnreadConnections({ pid, port }: Record<'pid' | 'port', num
     .length;
 }
 
+/** Returns a function that counts the process's connections to the ports that have closed. */
+export function watchConnections(pid: number, ports: readonly number[]): () => number {
+  const own = socketsOf(pid);
+  const watched = readFileSync('/proc/net/tcp', 'utf8')
+    .split('\n')
+    .map((line) => line.trim().split(/\s+/))
+    .filter(([, , remote]) => ports.some((port) => remote?.endsWith(`:${hexOf(port)}`)))
+    .map((row) => `socket:[${row[9]}]`)
+    .filter((socket) => own.has(socket));
+  return () => {
+    const open = socketsOf(pid);
+    return watched.filter((socket) => !open.has(socket)).length;
+  };
+}
+
 /**
  * Both ports must match, because connections to different servers can share a local port. Another
  * process searches the table: with thousands of sockets, that would stall every link of a proxy.

@@ -6,6 +6,7 @@ import { frameOf } from '../../src/transport/peer-connection.ts';
 import { eventually } from '../harness/eventually.ts';
 import { NodeGroup } from '../harness/node-group.ts';
 import { patientUnlessTimed } from '../harness/real-time.ts';
+import { watchConnections } from '../harness/socket-owner.ts';
 import { Stranger } from '../transport/stranger.ts';
 import { MixedLoad } from './mixed-load.ts';
 
@@ -25,15 +26,18 @@ afterAll(async () => {
 /** Calls `use`, and checks that clients aren't affected and no elections happen. */
 async function undisturbed(use: () => Promise<void>): Promise<void> {
   const termsBefore = (await group.replicas(1)).map(({ term }) => term);
-  const lostBefore = lostLinks();
+  const countLostLinks = watchLinks(group.ids);
   await use();
   await load.progress();
   expect((await group.replicas(1)).map(({ term }) => term)).toEqual(termsBefore);
-  expect(lostLinks()).toEqual(lostBefore);
+  expect(countLostLinks()).toBe(0);
 }
 
-function lostLinks(): readonly string[] {
-  return group.ids.flatMap((id) => group.server(id).output.match(/link to a peer is down/g) ?? []);
+/** The log would hide a lost link, because it suppresses repeated lines. */
+function watchLinks(ids: readonly number[]): () => number {
+  const ports = group.ids.map((id) => group.place(id).peerPort);
+  const counters = ids.map((id) => watchConnections(group.server(id).pid, ports));
+  return () => counters.reduce((sum, count) => sum + count(), 0);
 }
 
 async function dial(id: number): Promise<Stranger> {
@@ -96,7 +100,10 @@ test("silent connections to the peer port don't block peers", async () => {
   // Stop the load first, because killing node 3 would disconnect its clients.
   await load.stop();
   const silent = await Promise.all(Array.from({ length: 100 }, () => dial(2)));
+  const countLostLinks = watchLinks([1, 2]);
   await group.end(3, 'SIGKILL');
+  // This proves that `undisturbed` would notice a lost link.
+  await expect.poll(countLostLinks).toBeGreaterThan(0);
   await group.start(3);
   await group.leaders();
   for (const stranger of silent) stranger.leave();
