@@ -5,6 +5,7 @@ interface Program {
   readonly name: string;
   readonly setup?: Setup;
   findProblem(witness: Witness, waitMs?: number): Promise<string | undefined>;
+  restUntil?(end: Promise<void>): Promise<void>;
   stop(): void;
 }
 
@@ -62,6 +63,16 @@ export class Fleet {
     });
     await Promise.all(checks);
     return { problems: [...problems, ...(await this.add(starters))], gaveUp };
+  }
+
+  /** Runs the action while no worker holds a lock, so each one's next request acquires one. */
+  async betweenJobs(action: () => Promise<void>): Promise<void> {
+    let resume = (): void => {};
+    const end = new Promise<void>((resolve) => {
+      resume = resolve;
+    });
+    await Promise.all([...this.#running.keys()].map((program) => program.restUntil?.(end)));
+    await action().finally(resume);
   }
 
   stop(): void {

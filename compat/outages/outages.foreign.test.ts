@@ -85,6 +85,8 @@ describe.skipIf(lacks('redis')).concurrent('programs on Redis', () => {
     expect(await fleet.add(starters)).toEqual([]);
     const gaveUp: string[] = [];
     for (const fault of ['restart', 'dropRequests'] as const) {
+      // phpredis forgets its database if it loses the reply to a SET, but not that to a script.
+      if (fault === 'dropRequests') await fleet.betweenJobs(() => redis.pause());
       await redis[fault](excused.length);
       const verdict = await fleet.judge();
       console.log(`Redis, ${fault}:`, verdict);

@@ -43,9 +43,12 @@ export class RedisDeployment {
     strictEqual(await this.witness.ask('GET', 'written'), null);
   }
 
-  /** Closes the connections while their requests are in flight, as the crash of a node does. */
-  async dropRequests(countMin: number): Promise<void> {
+  async pause(): Promise<void> {
     await this.witness.ask('CLIENT', 'PAUSE', '60000', 'WRITE');
+  }
+
+  /** Ends a pause by closing the connections with their requests, as the crash of a node does. */
+  async dropRequests(countMin: number): Promise<void> {
     // A worker rests for this long.
     await delay(5_000);
     await eventually('the requests are in flight', 50_000, async () => {

@@ -37,6 +37,8 @@ export class Worker {
   readonly #pending = new Map<string, (failure?: string) => void>();
   /** Set while `findProblem` waits for a job that passes all checks. */
   #inspection: { readonly witness: Witness; readonly end: () => void } | undefined;
+  #job: Promise<void> | undefined;
+  #rest: Promise<void> | undefined;
   #lastFailure = 'none';
   #lastRequest = '';
   #exit: string | undefined;
@@ -83,6 +85,12 @@ export class Worker {
     return `last failure: ${this.#lastFailure}${open}`;
   }
 
+  /** Waits for the end of the current job. The next one won't start before `end` resolves. */
+  async restUntil(end: Promise<void>): Promise<void> {
+    this.#rest = end;
+    await Promise.allSettled([this.#job]);
+  }
+
   stop(): void {
     this.#process.kill('SIGKILL');
   }
@@ -91,12 +99,14 @@ export class Worker {
     while (this.#exit === undefined) {
       const inspection = this.#inspection;
       try {
-        await this.#runJob(inspection?.witness);
+        this.#job = this.#runJob(inspection?.witness);
+        await this.#job;
         inspection?.end();
       } catch (failure) {
         this.#lastFailure = String(failure);
       }
       await delay(restMs);
+      await this.#rest;
     }
   }
 
