@@ -25,7 +25,7 @@ class History {
   readonly book = new LeaseBook(this.scheduler, 1);
   readonly guard: GuardChecker;
   readonly findings: FindingChecker;
-  readonly key: string;
+  key: string;
   term = 1;
   readonly #program: ProgramName;
   #entry = entryOf(0, 0);
@@ -249,6 +249,17 @@ describe('FindingChecker', () => {
     const job = history.acquire('a');
     history.deleteAs(job);
     expect(() => history.report(late, job.lease)).toThrow('a late holder has lost its lease');
+  });
+
+  test("accepts a taken lock once a list's plain DEL has ended a lease", () => {
+    const history = new History(false);
+    history.key = 'plainly-released-1';
+    const lapsed = history.lapse();
+    history.acquire('b');
+    const report = (): void => history.report({ kind: 'lock-taken-away', isPossible: true });
+    expect(report).toThrow('a taken lock was taken');
+    history.deleteAs(lapsed);
+    expect(report).not.toThrow();
   });
 
   test('rejects a finding for an expiry alone', () => {

@@ -211,10 +211,11 @@ export class FindingChecker {
 function wasTaken({ key }: Finding, versions: readonly Version[]): boolean {
   // `GuardChecker` knows the job of each lease and request of a worker.
   if (isProgramKey(key)) return true;
-  // `FlushClient` deletes the keys of others. All remaining clients name their owner.
+  // `FlushClient` deletes the keys of others, and `PlainDelClient` may delete a lease that has only
+  // one vote. All remaining clients name their owner.
   const endsEarly = ({ lease, isExpiry }: Version, at: number): boolean =>
     lease === undefined && !isExpiry && versions[at - 1]?.lease !== undefined;
-  return key.startsWith('scratch:') && versions.some(endsEarly);
+  return /^(scratch:|plainly-released-)/.test(key) && versions.some(endsEarly);
 }
 
 /** A client may reconnect from another host, and a short owner doesn't show who it is. */
