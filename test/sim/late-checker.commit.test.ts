@@ -38,6 +38,7 @@ function start() {
     };
     checker.sent(write, journey, connection);
     return {
+      id: write.id,
       pass(fromMs: number, untilMs: number): void {
         const packet: OpaquePacket = { kind: 'request', body: Buffer.from(journey.args.join()) };
         nowMs = fromMs;
@@ -120,6 +121,24 @@ describe('LateChecker', () => {
     };
     expect(runPipeline(900)).not.toThrow();
     expect(runPipeline(700)).toThrow(overwrites);
+  });
+
+  test('a delay begins after the whole entry of that write', () => {
+    const runPipeline = (sharesEntry: boolean) => () => {
+      const { checker, send, partition } = start();
+      const connection = {};
+      const head = send({ sentMs: 0, hungUpMs: 900 }, { place: 1 }, connection);
+      const tail = send({ sentMs: 0, hungUpMs: 900 }, {}, connection);
+      const rival = send({ sentMs: 600 });
+      for (const entry of sharesEntry ? [[head, rival]] : [[head], [rival]]) {
+        const marks = entry.map(({ id }) => ({ kind: 'put', lease: { key: markPrefix + id } }));
+        // The cast is safe: the checker reads only these fields.
+        checker.committed(marks as AppliedEffect[], 800_000, partition, partition.term);
+      }
+      tail.run(1_000);
+    };
+    expect(runPipeline(true)).not.toThrow();
+    expect(runPipeline(false)).toThrow(overwrites);
   });
 
   test('negative control: rejects a write that gets LATE and runs, in either order', () => {

@@ -112,8 +112,12 @@ export class LateChecker {
   readonly #leases = new Map<string, Lease>();
   /** By connection. */
   readonly #acknowledged = new WeakMap<object, Acknowledged>();
-  /** By connection: the position of its last write that may have run in time. */
-  readonly #inTime = new WeakMap<object, number>();
+  /**
+   * By connection: the entry with its last write that may have run in time. The rule dates writes
+   * by their log index, so a delay begins only after that whole entry.
+   */
+  readonly #inTime = new WeakMap<object, { readonly lastPosition: number }>();
+  #entry = { lastPosition: 0 };
   #partition: PartitionCounts = { leaders: 0 };
   #runCount = 0;
   #count = 0;
@@ -157,6 +161,7 @@ export class LateChecker {
     partition: PartitionCounts,
     term: number,
   ): void {
+    this.#entry = { lastPosition: this.#runCount };
     for (const effect of effects) {
       if (effect.kind === 'delete') this.#leases.delete(effect.key);
       if (effect.kind !== 'put' || !effect.lease.key.startsWith(lateTag)) continue;
@@ -239,15 +244,16 @@ export class LateChecker {
       leaderCount: this.#partition.leaders,
       token: lease?.token,
       holdCount: holdCountOf(lease, field),
-      sincePosition: this.#inTime.get(sent.connection) ?? 0,
+      sincePosition: this.#inTime.get(sent.connection)?.lastPosition ?? 0,
       lateness: this.#findLateness(sent, atMicros),
       mayBeLate: hasHungUp || this.#mayBeOverdue(journey, atMicros),
       hasHungUp,
     };
     sent.run = run;
+    this.#entry.lastPosition = run.position;
     checkUnrefused(sent);
     const history = this.#historyOf(sent);
-    if (run.lateness === undefined) this.#inTime.set(sent.connection, run.position);
+    if (run.lateness === undefined) this.#inTime.set(sent.connection, this.#entry);
     else {
       this.appliedCount += 1;
       if (write.kind === 'unlock') this.unlockCount += 1;
