@@ -233,6 +233,19 @@ export const lateMutants: readonly Mutant[] = [
     to: 'false',
   }),
   {
+    name: 'second-late-write-overtakes',
+    breaks: 'a late release counts as a write if its acquisition was late too',
+    edits: [
+      {
+        file: writes,
+        from: '{ index: stamp.index, ...this.#find(stamp) }',
+        to: '(this.#find(stamp) ?? { index: stamp.index })',
+      },
+    ],
+    catcher: 'redlock',
+    seed: 1_847_622_166,
+  },
+  {
     name: 'dropped-entry-undone',
     breaks: 'the unlock for a dropped entry ends the outer hold',
     edits: [{ file: writes, from: 'enteredHolds(change)', to: '[]' }],

@@ -262,10 +262,10 @@ interface Stamp {
 }
 
 interface Earlier {
-  /** The `Stamp.index` from before the late writes. */
-  readonly index: number;
-  /** The only connection whose late requests see this index; undefined if all do. */
-  readonly connection: string | undefined;
+  /** The connection with the last late writes that count, and the `Stamp.index` before those. */
+  readonly own?: { readonly connection: string; readonly index: number };
+  /** For all other connections: the index before the harmless writes, if these were the last. */
+  readonly index?: number;
 }
 
 /**
@@ -286,7 +286,8 @@ class HiddenWrites {
 
   /** Returns the index of the last write that counts against this client's request. */
   indexFor(stamp: Stamp, client: Pick<Late, 'connection'>): number {
-    return this.#find(stamp, client)?.index ?? stamp.index;
+    const { own, index = stamp.index } = this.#find(stamp) ?? {};
+    return own?.connection === client.connection ? own.index : index;
   }
 
   /**
@@ -299,13 +300,14 @@ class HiddenWrites {
       this.#old.delete(stamp.id);
       return;
     }
-    const earlier = this.#find(stamp, client);
-    const connection = client.isHarmless ? earlier?.connection : client.connection;
+    const earlier: Earlier = client.isHarmless
+      ? { index: stamp.index, ...this.#find(stamp) }
+      : { own: { connection: client.connection, index: this.indexFor(stamp, client) } };
     if (this.#recent.size >= limits.lateWriteCountMax) {
       this.#old = this.#recent;
       this.#recent = new Map();
     }
-    this.#recent.set(stamp.id, { index: earlier?.index ?? stamp.index, connection });
+    this.#recent.set(stamp.id, earlier);
     this.#ticksLeft = limits.lateWriteMs / timing.tickMs;
   }
 
@@ -321,9 +323,8 @@ class HiddenWrites {
     else this.clear();
   }
 
-  #find({ id }: Stamp, { connection }: Pick<Late, 'connection'>): Earlier | undefined {
-    const earlier = this.#recent.get(id) ?? this.#old.get(id);
-    return (earlier?.connection ?? connection) === connection ? earlier : undefined;
+  #find({ id }: Stamp): Earlier | undefined {
+    return this.#recent.get(id) ?? this.#old.get(id);
   }
 }
 
