@@ -12,6 +12,8 @@ import type { World } from './world.ts';
 const settleTicks = 600;
 /** After that, requests must succeed and replicas must catch up within this many ticks. */
 const answerTicks = 200;
+/** Leases keep expiring, so a replica may lack the commits of so many last ticks. */
+const lagTicks = 20;
 const probeTtlMs = 60_000;
 
 /**
@@ -40,17 +42,19 @@ export async function probe(world: World, advance: (ms: number) => Promise<void>
       });
     }
   }
-  await advance(answerTicks * world.profile.tickMs);
+  await advance((answerTicks - lagTicks) * world.profile.tickMs);
+  const due = world.groups.map(({ partition, committedIndex }) => ({ partition, committedIndex }));
+  await advance(lagTicks * world.profile.tickMs);
   if (open.size > 0) {
     throw new Violation('progress after faults end', `no grant of ${[...open].join(', ')}`);
   }
-  for (const { partition, committedIndex } of world.groups) {
+  for (const { partition, committedIndex } of due) {
     checkMembers(partition, nodes);
     for (const { nodeId, process } of nodes) {
       const replica = process?.partitions?.[partition];
       const applied = replica?.appliedIndex ?? 0;
       const where = `node ${nodeId}, partition ${partition}`;
-      check(applied + lagEntries >= committedIndex, 'replicas catch up after faults end', () => {
+      check(applied >= committedIndex, 'replicas catch up after faults end', () => {
         return `${where} has applied ${applied} of ${committedIndex}`;
       });
       if (replica === undefined) continue;
@@ -103,6 +107,3 @@ export interface SeenLeases {
   readonly applied: number;
   readonly committed: Pick<CommittedState, 'find'>;
 }
-
-/** The number of time entries that may be in flight at any moment. */
-const lagEntries = 2;
