@@ -354,6 +354,15 @@ export class NodeGroup {
     });
   }
 
+  /** Waits until each partition has its preferred leader, after which no leader moves by itself. */
+  async untilSpread(): Promise<void> {
+    const isPreferred = (leader: number, at: number): boolean =>
+      leader === this.ids[at % this.ids.length];
+    await eventually('the leaders are spread evenly', agreeMsMax, async () =>
+      (await this.leaders()).every(isPreferred) ? true : undefined,
+    );
+  }
+
   /** Returns the node that leads partition 1. */
   async leader(): Promise<number> {
     const [, leader = 0] = await this.leaders();

@@ -15,6 +15,7 @@ let load: MixedLoad;
 
 beforeAll(async () => {
   group = await NodeGroup.start({ env: patientUnlessTimed });
+  await group.untilSpread();
   load = await MixedLoad.start(group, [1, 2, 3]);
 });
 
