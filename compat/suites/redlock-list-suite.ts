@@ -296,7 +296,7 @@ function contractChecks(library: LockClient): readonly ListCheck[] {
   }));
 }
 
-/** Otherwise, leadership may move to a node a few seconds after that node has started. */
+/** Replaces an earlier check's transfer, which would return leadership to a restarted node. */
 async function pinLeader(group: NodeGroup): Promise<void> {
   const leader = await group.leader();
   expect(await group.ask(leader, 'FENCEPOST', 'TRANSFER', 'ALL', String(leader))).toBe('OK');

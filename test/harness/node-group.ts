@@ -354,7 +354,7 @@ export class NodeGroup {
     });
   }
 
-  /** Waits until each partition has its preferred leader, after which no leader moves by itself. */
+  /** Waits until a cluster with several data partitions has moved each to its preferred leader. */
   async untilSpread(): Promise<void> {
     const isPreferred = (leader: number, at: number): boolean =>
       leader === this.ids[at % this.ids.length];

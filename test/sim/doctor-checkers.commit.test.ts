@@ -255,7 +255,10 @@ describe('FindingChecker', () => {
     const history = new History(false);
     history.key = 'plainly-released-1';
     const lapsed = history.lapse();
-    history.acquire('b');
+    history.deleteAs(history.acquire('b'));
+    history.wait(1);
+    history.acquire('c');
+    history.sendRelease({ sentMs: ttlMs + 1, readMs: ttlMs + 1 });
     const report = (): void => history.report({ kind: 'lock-taken-away', isPossible: true });
     expect(report).toThrow('a taken lock was taken');
     history.deleteAs(lapsed);

@@ -91,8 +91,10 @@ export class FindingChecker {
     switch (finding.kind) {
       case 'late-holder':
         return this.#checkLateHolder(finding, lapse, place, describe);
-      case 'lock-taken-away':
-        return check(wasTaken(finding, all), 'a taken lock was taken', describe);
+      case 'lock-taken-away': {
+        const isTrue = wasTaken(finding, all) || this.#wasWeakenedBlindly(finding, all);
+        return check(isTrue, 'a taken lock was taken', describe);
+      }
       case 'close-call':
         return check(hasCloseCall(all, place.entry), 'a close call was close', describe);
       case 'mixed-databases':
@@ -132,6 +134,22 @@ export class FindingChecker {
     const known = this.#commands.get(key);
     if (known === undefined) this.#commands.set(key, [command]);
     else known.push(command);
+  }
+
+  /** `PlainDelClient` can end or shorten a lease without its owner, if that has only one vote. */
+  #wasWeakenedBlindly({ key }: Finding, versions: readonly Version[]): boolean {
+    if (!key.startsWith('plainly-released-')) return false;
+    const blind = (this.#commands.get(key) ?? [])
+      .filter(({ args }) =>
+        /^(DEL|EVAL)$/.test(args[0] ?? '') ? args.at(-1) === key : args[0] === 'PEXPIRE',
+      )
+      .map(({ request }) => request);
+    return versions.some(({ lease, isExpiry, appendedAtMicros: atMicros }, at) => {
+      const isWeaker = (lease?.expiresAtMs ?? 0) < (versions[at - 1]?.lease?.expiresAtMs ?? 0);
+      const isOpen = ({ sentAtMicros, settledAtMicros }: Request): boolean =>
+        sentAtMicros <= atMicros && atMicros <= settledAtMicros;
+      return isWeaker && !isExpiry && blind.some(isOpen);
+    });
   }
 
   /** A further attempt with the same owner looks like a list that names a node twice. */
@@ -211,11 +229,10 @@ export class FindingChecker {
 function wasTaken({ key }: Finding, versions: readonly Version[]): boolean {
   // `GuardChecker` knows the job of each lease and request of a worker.
   if (isProgramKey(key)) return true;
-  // `FlushClient` deletes the keys of others, and `PlainDelClient` may delete a lease that has only
-  // one vote. All remaining clients name their owner.
+  // `FlushClient` deletes the keys of others.
   const endsEarly = ({ lease, isExpiry }: Version, at: number): boolean =>
     lease === undefined && !isExpiry && versions[at - 1]?.lease !== undefined;
-  return /^(scratch:|plainly-released-)/.test(key) && versions.some(endsEarly);
+  return key.startsWith('scratch:') && versions.some(endsEarly);
 }
 
 /** A client may reconnect from another host, and a short owner doesn't show who it is. */

@@ -12,7 +12,7 @@ import type { World } from './world.ts';
 const settleTicks = 600;
 /** After that, requests must succeed and replicas must catch up within this many ticks. */
 const answerTicks = 200;
-/** Leases keep expiring, so a replica may lack the commits of so many last ticks. */
+/** Leases keep expiring, so a replica may lag behind the commits by this many ticks. */
 const lagTicks = 20;
 const probeTtlMs = 60_000;
 
