@@ -131,6 +131,6 @@ export const doctorMutants: readonly Mutant[] = [
       },
       3,
     ),
-    seed: 75,
+    seed: 77,
   },
 ];

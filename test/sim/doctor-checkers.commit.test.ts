@@ -161,6 +161,20 @@ describe('GuardChecker', () => {
     expect(() => history.deleteAs(late)).toThrow('the doctor misses no lock-taken-away');
   });
 
+  test('rejects a late release without a finding, from one tick after the expiry', () => {
+    const releaseAfter = (ms: number) => () => {
+      const history = new History(false);
+      const late = history.lapse();
+      history.wait(ms);
+      const { guard, scheduler } = history;
+      const request = guard.sent(late, ['EVAL'], { peerAddress: 'a:1', name: 'a' });
+      const { nowMicros } = scheduler;
+      guard.answered(request, ZERO, { readAtMicros: nowMicros, answeredAtMicros: nowMicros });
+    };
+    expect(releaseAfter(49)).not.toThrow();
+    expect(releaseAfter(50)).toThrow('the doctor misses no late-holder');
+  });
+
   test('accepts that a shorter expiry is blocked, but not a longer one', () => {
     const history = new History();
     const late = history.lapse();

@@ -363,7 +363,7 @@ export class GuardChecker {
   /** Checks a release or extension that has changed nothing. */
   #checkRefusal(request: Request, isError: boolean, span: Span): void {
     const { job, args, client, address } = request;
-    const { book, abortsDryRuns } = this.#options;
+    const { book, abortsDryRuns, tickMs } = this.#options;
     const { holds } = this.#lockOf(job.key);
     const describe = (): string => show(request);
     const versions = book.versionsBetween(job.key, span.readAtMicros, span.answeredAtMicros);
@@ -376,7 +376,9 @@ export class GuardChecker {
     const lapse = job.hold?.lapse;
     if (args[0] === 'EVAL' && lapse?.isExpiry && !job.hold?.isCut && !abortsDryRuns) {
       const isOpen = !this.#hasOtherRelease(job, request, lapse.atMicros);
-      if (isOpen) this.#expectFinding('late-holder', job, request, describe);
+      // A node dates a request by its earliest possible arrival, which may be a tick ago.
+      const isSurelyLate = span.readAtMicros >= lapse.atMicros + 1_000 * tickMs;
+      if (isOpen && isSurelyLate) this.#expectFinding('late-holder', job, request, describe);
     }
     if (leases.length < versions.length) return;
     const isOwn = (hold: Hold): boolean =>
