@@ -146,7 +146,7 @@ test('a snapshot with many parts does not leak memory', async () => {
     return process.memoryUsage().heapUsed;
   };
   const before = await heldBytes();
-  const partCount = 20_000;
+  const partCount = 50_000;
   for (let part = 0; part < partCount; part += 1) {
     bench.receive({ kind: 'rows', transfer: 1, rows: [] });
   }

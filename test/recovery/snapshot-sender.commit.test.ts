@@ -146,16 +146,20 @@ test('a finished transfer leaves nothing in memory', async () => {
   });
   const group = recordingGroup(() => undefined);
   const request = { to: replicaOf(2, 1), term: termOf(1), session: 1 };
-  const transferCount = 5_000;
-  const heldBytesAfterTransfers = async (): Promise<number> => {
-    for (let transfer = 0; transfer < transferCount; transfer += 1) sender.start(group, request);
-    sender.linkDown(2);
-    await runPendingCallbacks();
+  const heldBytesAfter = async (count: number): Promise<number> => {
+    for (let transfer = 1; transfer <= count; transfer += 1) {
+      sender.start(group, request);
+      if (transfer % 5_000 !== 0) continue;
+      sender.linkDown(2);
+      await runPendingCallbacks();
+    }
     collectGarbage();
     return process.memoryUsage().heapUsed;
   };
-  const before = await heldBytesAfterTransfers();
-  expect((await heldBytesAfterTransfers()) - before).toBeLessThan(25 * transferCount);
+  // Readings of an unchanged heap differ by up to 300 kB, so the bound must lie well above that.
+  const transferCount = 50_000;
+  const before = await heldBytesAfter(5_000);
+  expect((await heldBytesAfter(transferCount)) - before).toBeLessThan(25 * transferCount);
 });
 
 test.each<[string, (sender: SnapshotSender, partition: Partition) => void]>([
