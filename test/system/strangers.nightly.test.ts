@@ -1,6 +1,6 @@
 import { once } from 'node:events';
 import { connect } from 'node:net';
-import { afterAll, beforeAll, expect, test } from 'vitest';
+import { afterAll, test as anywhere, beforeAll, expect } from 'vitest';
 import { encodeGreeting } from '../../src/transport/handshake.ts';
 import { frameOf } from '../../src/transport/peer-connection.ts';
 import { eventually } from '../harness/eventually.ts';
@@ -9,6 +9,9 @@ import { patientUnlessTimed } from '../harness/real-time.ts';
 import { watchConnections } from '../harness/socket-owner.ts';
 import { Stranger } from '../transport/stranger.ts';
 import { MixedLoad } from './mixed-load.ts';
+
+/** The tests watch the nodes' links through `/proc`. */
+const test = anywhere.runIf(process.platform === 'linux');
 
 let group: NodeGroup;
 let load: MixedLoad;
