@@ -15,6 +15,7 @@ import { transactionCommands } from './connection/transactions.ts';
 import { expiryCommands } from './keys/expiry.ts';
 import { keyCommands } from './keys/keys.ts';
 import { stringCommands } from './keys/strings.ts';
+import { kpoll } from './locks/async-waits.ts';
 import { kfence } from './locks/fence.ts';
 import { guardedValueCommands } from './locks/guarded-values.ts';
 import { lockInspectionCommands } from './locks/lock-inspection.ts';
@@ -31,6 +32,7 @@ import { acl } from './users/acl.ts';
 /** Returns all commands, with those of the policies. To add one, define it in its group's file. */
 export const commandsWith = (...reports: readonly Command[]): readonly Command[] => [
   ...lockCommands,
+  kpoll,
   ...lockInspectionCommands,
   ...reports,
   kfence,

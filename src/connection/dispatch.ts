@@ -76,6 +76,7 @@ export class Dispatcher {
   /** Runs one command and replies exactly once, unless it returns what the command waits for. */
   dispatch(connection: Connection, args: readonly ByteString[]): Postponement | undefined {
     const { share, session } = connection;
+    share.asyncWaits?.answerPoll();
     if (share.hasOpenWait) {
       const command = this.#commands.find(args);
       const mayFollow = command && hasArity(command, args.length);

@@ -164,15 +164,17 @@ export class Replies {
 
   /** Adds a request whose reply is written once it is done. */
   addRequest(request: Request): void {
-    if (request.isDone) return this.add(request.reply);
-    if (this.settled) request.onDone(this.#onWritable);
+    if (!request.isDone) {
+      if (this.settled) request.onDone(this.#onWritable);
+    } else if (request.onDiscard === undefined) return this.add(request.reply);
+    else this.#onWritable();
     const { protocol } = this.#session;
     if (protocol !== this.#protocol) {
       this.#protocol = protocol;
       if (this.settled) this.#headProtocol = protocol;
       else this.#push(protocol);
     }
-    request.isUnwritten = true;
+    request.isUnwritten = !request.isDone;
     this.#push(request);
   }
 
@@ -243,6 +245,7 @@ export class Replies {
     for (const request of requests.reverse()) {
       request.noteWritten();
       if (request.mayWait) this.#cancel(request);
+      request.onDiscard?.();
     }
   }
 

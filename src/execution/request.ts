@@ -53,6 +53,8 @@ export interface ClientWait {
   isEnding: boolean;
   /** Whether its leader was asked to forget it. */
   isCancelled: boolean;
+  /** Called whenever a leader has parked it. */
+  readonly onParked: (() => void) | undefined;
 }
 
 /** The connection that sent a request. */
@@ -81,6 +83,8 @@ export class Request implements Waiter {
   micros = 0;
   /** Whether its connection still has to write its reply; see `noteWritten`. */
   isUnwritten = false;
+  /** Called if its connection closes before the reply is written. */
+  onDiscard: (() => void) | undefined = undefined;
   /** Undefined unless its work is a single command that this node knows. */
   readonly command: PartitionCommand | undefined;
   /** The memory that its arguments take. */
@@ -250,6 +254,7 @@ export class Request implements Waiter {
     if (this.#wait !== undefined) this.#wait.isEnding = false;
     this.#wasTried = true;
     this.#enter('parked', reply);
+    this.#wait?.onParked?.();
   }
 
   /** Keeps the reply of a run on this node until a partition calls `release` or `lose`. */

@@ -49,7 +49,7 @@ export class ClientWaits {
   }
 
   /** Lets a new request wait for `waitMs`. If too many wait, answers it instead. */
-  add(request: Request, waitMs: number): void {
+  add(request: Request, waitMs: number, onParked?: () => void): void {
     const keyCount = keysOfWait(request).length;
     const bytes = request.bytes + queueBytes * keyCount;
     if (keyCount > limits.waitedKeyCountMax) return request.finish(TOO_MANY_KEYS);
@@ -57,7 +57,7 @@ export class ClientWaits {
     if (isFull || this.#bytes + bytes > limits.waitingBytesMax) {
       return request.finish(TOO_MANY_WAITING);
     }
-    const wait = { ms: waitMs, endMs: undefined, isEnding: false, isCancelled: false };
+    const wait = { ms: waitMs, endMs: undefined, isEnding: false, isCancelled: false, onParked };
     request.allowWait(NEW_TICKET, wait);
     this.#requests.add(request);
     this.#bytes += bytes;
@@ -128,14 +128,21 @@ export class ClientWaits {
   /**
    * Called if the reply to a request that may wait can't be written. Releases the lock that it may
    * have acquired. The later requests of its connection must not run without it.
+   *
+   * @param share set if the cancellation has to precede that connection's next request
    */
-  cancel(request: Request): void {
+  cancel(request: Request, share?: Share): void {
     if (request.wait.isCancelled) return;
     request.wait.isCancelled = true;
     if (request.isOpenWait) this.#dropAfter(request);
     const { inFlight } = queueOf(request);
     if (!request.isAnswered) inFlight.giveUp(request, () => request.finish(NONE));
-    if (request.wasTried) tellLeader(request, keysOfWait(request));
+    if (request.wasTried) this.revoke(request, share);
+  }
+
+  /** Releases the locks that a request has acquired, unless their owner has used them since. */
+  revoke(request: Request, share: Share | undefined): void {
+    tellLeader(request, keysOfWait(request), share);
   }
 
   /**
@@ -183,11 +190,11 @@ function askToAnswer(request: Request): void {
 }
 
 /** @param keys the locks to release if the request has already acquired them */
-function tellLeader(request: Request, keys: readonly ByteString[]): void {
+function tellLeader(request: Request, keys: readonly ByteString[], share?: Share): void {
   const { work } = request;
   assert(work.kind === 'command', 'only commands wait');
   const end = new Request({ kind: 'end-wait', requestId: work.requestId, db: work.db, keys });
-  queueOf(request).submit(end, undefined);
+  queueOf(request).submit(end, share);
 }
 
 function replaceTimeout(request: Request, replacement: Reply): void {

@@ -10,7 +10,8 @@ import {
 import { type CommandWork, copyOfCaller, NOT_REPORTED } from '../commands/connection/work.ts';
 import type { Caller, QueuedCommand, SessionPort, WatchedKey } from '../commands/context.ts';
 import { cursorPartition, cursorReply } from '../commands/keys/keys.ts';
-import { isSessionLock, withoutHeartbeat } from '../commands/locks/locks.ts';
+import { type AsyncCall, findRelease } from '../commands/locks/async-waits.ts';
+import { findAsyncCall, isSessionLock, withoutHeartbeat } from '../commands/locks/locks.ts';
 import { isLongKey } from '../commands/size-limits.ts';
 import { Execution } from '../execution/execution.ts';
 import {
@@ -36,6 +37,7 @@ import { Pauses } from '../policies/late/pauses.ts';
 import { RollAnswers } from '../policies/late/roll-call.ts';
 import { type ErrorReply, NONE, OK, ownError, type Reply } from '../resp/reply.ts';
 import type { Turn } from '../scheduler/turn.ts';
+import { AsyncWaits } from './async-waits.ts';
 import { ClientWaits } from './client-waits.ts';
 import { ConnectionLocks } from './connection-locks.ts';
 import { ForwardQueue } from './forward-queue.ts';
@@ -89,6 +91,8 @@ export class Router {
   readonly #rollAnswers: RollAnswers;
   readonly #connectionLocks: ConnectionLocks;
   readonly #rounds: DoctorRounds<PartitionContext>;
+  /** See `AsyncWaitsOptions.holding`. */
+  readonly #holding = new Set<AsyncWaits>();
   readonly #clock = new WaitClock();
   readonly #pauses = new Pauses();
   #requestIdPrefix: ByteString | undefined;
@@ -150,6 +154,10 @@ export class Router {
         const context = this.partitions.findFor(command, args);
         if (context === undefined) return Request.answered(CROSSSLOT);
         if (command.runs === 'channel') return this.#publish(context, client, command, args);
+        const call = findAsyncCall(command, args);
+        if (call !== undefined) return this.#submitAsync(context, client, command, call);
+        const release = share.asyncWaits && findRelease(command, args);
+        if (release !== undefined) share.asyncWaits?.cancelFor(release, session.db);
         const waitMs = command.wait?.msMaxOf(args);
         if (waitMs !== undefined || isSessionLock(command, args)) {
           return this.#submitCancellable(context, client, { command, args }, waitMs);
@@ -193,6 +201,11 @@ export class Router {
     const context = this.partitions.findFor(command, args);
     if (context === undefined || isSessionLock(command, args)) return false;
     return share.chains[context.partition.id]?.last?.isOpenWait === true;
+  }
+
+  /** KPOLL: returns the results of the connection's waits with `ASYNC`. */
+  pollWaits({ share }: Client): Request {
+    return this.#asyncWaitsOf(share).poll();
   }
 
   /** EXEC: submits the queue as one unit, which runs unless a watched key has changed. */
@@ -283,6 +296,7 @@ export class Router {
   /** Ends the waits, the watches and the locks with `SESSION` of a connection that has closed. */
   disconnect(client: Client): void {
     client.share.isClosed = true;
+    client.share.asyncWaits?.cancelAll();
     this.waits.disconnect(client.share);
     this.#connectionLocks.releaseAll(client.session);
     this.unwatch(client);
@@ -396,6 +410,7 @@ export class Router {
   tick(nowMs: number): void {
     this.#clock.advance(nowMs);
     this.waits.endOverdue();
+    for (const waits of this.#holding) waits.tick();
     this.#connectionLocks.tick(nowMs);
     this.#rounds.tick(nowMs);
     if (this.#cluster === NO_PEERS) return;
@@ -461,11 +476,7 @@ export class Router {
     { command, args }: QueuedCommand & { readonly command: PartitionCommand },
     waitMs: number | undefined,
   ): Request {
-    const { nodeId, startId } = this.#cluster;
-    this.#requestCount += 1;
-    const { server } = this.#options;
-    this.#requestIdPrefix ??= `${nodeId}:${startId || server.randomSeed().toString(36)}:`;
-    const id = this.#requestIdPrefix + this.#requestCount.toString(36);
+    const id = this.#nextRequestId();
     const isForConnection = isSessionLock(command, args);
     const work = isForConnection
       ? workOf(session, withoutHeartbeat(args), sessionIdOf(id))
@@ -477,6 +488,35 @@ export class Router {
     const needsHeartbeats = work.args.length < args.length;
     this.#connectionLocks.acquire({ session, share, context, work, needsHeartbeats }, request);
     return request;
+  }
+
+  #submitAsync(
+    context: PartitionContext,
+    { session, share }: Client,
+    command: PartitionCommand,
+    call: AsyncCall,
+  ): Request {
+    const work = workOf(session, call.args, cancellableIdOf(this.#nextRequestId()));
+    return this.#asyncWaitsOf(share).add({ call, command, work, queue: this.#queueOf(context) });
+  }
+
+  #asyncWaitsOf(share: Share): AsyncWaits {
+    share.asyncWaits ??= new AsyncWaits(share, {
+      waits: this.waits,
+      turn: this.#options.turn,
+      clock: this.#clock,
+      holding: this.#holding,
+      submit: ({ context }, request, own) => this.#submit(context, request, own),
+    });
+    return share.asyncWaits;
+  }
+
+  #nextRequestId(): ByteString {
+    const { nodeId, startId } = this.#cluster;
+    this.#requestCount += 1;
+    const { server } = this.#options;
+    this.#requestIdPrefix ??= `${nodeId}:${startId || server.randomSeed().toString(36)}:`;
+    return this.#requestIdPrefix + this.#requestCount.toString(36);
   }
 
   /**

@@ -1,6 +1,7 @@
 import { limits } from '../base/limits.ts';
 import type { SessionPort } from '../commands/context.ts';
 import type { Request } from '../execution/request.ts';
+import type { AsyncWaits } from './async-waits.ts';
 import type { OwnChain } from './forward-queue.ts';
 
 /** A connection, as the router sees it. */
@@ -15,7 +16,7 @@ export interface SharePool {
 }
 
 interface ShareOwner {
-  /** Called when a request is parked, and when a pause has ended. */
+  /** Called when a request is parked, a pause has ended, or KPOLL has a result. */
   readonly onChange: () => void;
   /** Whether the client itself delays its requests: it waits for keys, or doesn't read. */
   readonly isOwnDelay: () => boolean;
@@ -31,6 +32,8 @@ interface ShareOwner {
 export class Share {
   /** By partition. */
   readonly chains: (OwnChain | undefined)[] = [];
+  /** Undefined until the connection uses `ASYNC` or KPOLL. */
+  asyncWaits: AsyncWaits | undefined = undefined;
   /** Whether the last request took long. A new connection starts so, as it does in `Turn`. */
   wasSlow = true;
   /** Whether the connection sends no further requests, so that it no longer waits for keys. */
@@ -92,6 +95,10 @@ export class Share {
     return this.#openWaitCount > 0;
   }
 
+  get hasAsyncWait(): boolean {
+    return this.asyncWaits !== undefined && this.asyncWaits.count > 0;
+  }
+
   /** The request with which the client waits for its keys, from its parking to its reply. */
   get waiting(): Request | undefined {
     return this.#waiting;
@@ -142,6 +149,11 @@ export class Share {
     if (request === this.#waiting && request.isDone) this.#waiting = undefined;
     if (request === this.#alone && request.isDone) this.#alone = undefined;
     this.maybeResume();
+  }
+
+  /** Called when a wait with `ASYNC` has finished. */
+  noteResult(): void {
+    this.#onChange();
   }
 
   maybeResume(): void {

@@ -35,6 +35,7 @@ import {
 } from '../command.ts';
 import type { KeyContext } from '../context.ts';
 import { MILLISECONDS, parseExpiry } from '../keys/expiry.ts';
+import type { AsyncCall } from './async-waits.ts';
 import { describeLock } from './lock-inspection.ts';
 
 /*
@@ -46,6 +47,11 @@ import { describeLock } from './lock-inspection.ts';
 
 /** The reply doesn't wait for the disks (design/consensus.md). */
 const EPHEMERAL: ArgumentDoc = { ...word('EPHEMERAL'), optional: true };
+
+const WAIT: ArgumentDoc = { name: 'wait-ms', type: 'integer', token: 'WAIT', optional: true };
+
+/** The wait doesn't block its connection (`async-waits.ts`). */
+const ASYNC: ArgumentDoc = { name: 'id', type: 'integer', token: 'ASYNC', optional: true };
 
 /**
  * `KLOCK key owner ttl-ms [option ...]`. If the owner already holds the lock, it gets the same
@@ -68,17 +74,15 @@ const klock: Command = {
     OWNER,
     TTL_MS,
     optionalChoice('mode', [word('SHARED'), { name: 'n', type: 'integer', token: 'LIMIT' }]),
-    { name: 'wait-ms', type: 'integer', token: 'WAIT', optional: true },
+    WAIT,
+    ASYNC,
     { ...word('GET'), optional: true },
     { ...word('SESSION'), optional: true },
     { ...word('HEARTBEAT'), optional: true },
     EPHEMERAL,
   ],
   wait: {
-    msMaxOf(args) {
-      const options = parseOptions(args);
-      return 'kind' in options || options.waitMs === 0 ? undefined : options.waitMs;
-    },
+    msMaxOf: (args) => blockingMsOf(parseOptions(args)),
     // An owner may wait on several connections, for example because it lost one and tried again.
     ownerOf: ([, , owner]) => owner,
     canRun(lease, args, isFirst) {
@@ -101,6 +105,7 @@ const klock: Command = {
     const options = parseOptions(args);
     if ('kind' in options) return options;
     if (owner === '') return NO_OWNER;
+    if (options.asyncAt > 0) return NO_ASYNC;
     if (options.isEphemeral) context.isEphemeral = true;
     if (options.isSession) {
       if (context.within !== 'nothing') return NO_SESSION;
@@ -174,10 +179,15 @@ const OWNERS_TOO_LONG = ownError(
   `ERR the holders of a lock can take at most ${limits.collectionBytesMax} bytes`,
 );
 
-/** The options of KLOCK. */
-interface LockOptions {
+interface WaitOptions {
   /** `WAIT`: how long to wait for the lock; 0 to return at once. */
   readonly waitMs: number;
+  /** The position of `ASYNC` among the arguments; 0 without it. */
+  readonly asyncAt: number;
+}
+
+/** The options of KLOCK. */
+interface LockOptions extends WaitOptions {
   /** `SHARED` or `LIMIT`: other clients may hold the lock at the same time. */
   readonly mode: LockMode;
   /** How many clients may hold the lock. */
@@ -192,6 +202,7 @@ interface LockOptions {
 
 const NO_OPTIONS: LockOptions = {
   waitMs: 0,
+  asyncAt: 0,
   mode: 'exclusive',
   limit: 1,
   isSession: false,
@@ -199,11 +210,12 @@ const NO_OPTIONS: LockOptions = {
   isEphemeral: false,
 };
 
-function parseOptions(args: readonly ByteString[]): LockOptions | ErrorReply {
-  if (args.length === 4) return NO_OPTIONS;
+function parseOptions(args: readonly ByteString[], firstAt = 4): LockOptions | ErrorReply {
+  if (args.length === firstAt) return NO_OPTIONS;
   const options: { -readonly [name in keyof LockOptions]: LockOptions[name] } = { ...NO_OPTIONS };
   let needsHeartbeats = false;
-  for (let at = 4; at < args.length; at += 1) {
+  let hasWait = false;
+  for (let at = firstAt; at < args.length; at += 1) {
     switch (asciiUpper(args[at] ?? '')) {
       case 'SHARED':
         if (options.mode === 'limit') return SYNTAX_ERROR;
@@ -227,8 +239,15 @@ function parseOptions(args: readonly ByteString[]): LockOptions | ErrorReply {
         const waitMs = parseWait(args[at]);
         if (typeof waitMs !== 'number') return waitMs;
         options.waitMs = waitMs;
+        hasWait = true;
         break;
       }
+      case 'ASYNC':
+        if (options.asyncAt > 0 || at + 1 === args.length) return SYNTAX_ERROR;
+        options.asyncAt = at;
+        at += 1;
+        if (parseInteger(args[at] ?? '') === undefined) return NOT_AN_INTEGER;
+        break;
       case 'LIMIT': {
         at += 1;
         const limit = parseInteger(args[at] ?? '');
@@ -243,6 +262,8 @@ function parseOptions(args: readonly ByteString[]): LockOptions | ErrorReply {
         return SYNTAX_ERROR;
     }
   }
+  if (options.asyncAt > 0 && !hasWait) return ASYNC_WITHOUT_WAIT;
+  if (options.asyncAt > 0 && (options.isSession || options.wantsHolder)) return ASYNC_CONFLICT;
   return needsHeartbeats && !options.isSession ? HEARTBEAT_WITHOUT_SESSION : options;
 }
 
@@ -263,11 +284,41 @@ const INVALID_LIMIT = ownError(
 
 const NO_SESSION = error("ERR KLOCK with SESSION can't be used in a script or transaction");
 
+/** The client's node removes the option from any other call. */
+const NO_ASYNC = error("ERR ASYNC can't be used in a script or transaction");
+
+const ASYNC_WITHOUT_WAIT = error('ERR ASYNC needs WAIT');
+
+/** With GET, the results that a connection hasn't fetched could take gigabytes. */
+const ASYNC_CONFLICT = error("ERR ASYNC can't be combined with SESSION or GET");
+
 const HEARTBEAT_WITHOUT_SESSION = error('ERR HEARTBEAT needs SESSION');
 
 const SHORT_SESSION_LOCK = error(
   `ERR with SESSION, the time to live must be at least ${limits.sessionLockMsMin} ms`,
 );
+
+function blockingMsOf(options: WaitOptions | ErrorReply): number | undefined {
+  return 'kind' in options || options.asyncAt > 0 ? undefined : options.waitMs || undefined;
+}
+
+/** Returns undefined unless the call is a valid KLOCK or KMLOCK with `ASYNC`. */
+export function findAsyncCall(
+  command: Command,
+  args: readonly ByteString[],
+): AsyncCall | undefined {
+  if (args.length < 8 || (command.name !== 'klock' && command.name !== 'kmlock')) return undefined;
+  const options = command.name === 'klock' ? parseOptions(args) : parseGroup(args);
+  if ('kind' in options || options.asyncAt === 0) return undefined;
+  const { waitMs, asyncAt } = options;
+  return {
+    id: parseInteger(args[asyncAt + 1] ?? '') ?? 0,
+    keys: keysOf(command, args) ?? [],
+    owner: command.wait?.ownerOf?.(args) ?? '',
+    waitMs,
+    args: args.toSpliced(asyncAt, 2),
+  };
+}
 
 /** Returns whether the call is `KLOCK … SESSION`. */
 export function isSessionLock({ name }: Command, args: readonly ByteString[]): boolean {
@@ -362,9 +413,9 @@ function release({ keyspace }: KeyContext, lease: Lease, owner: ByteString): boo
 }
 
 /**
- * `KMLOCK numkeys key [key ...] owner ttl-ms [WAIT ms]`. Acquires all locks in one step, or none. A
- * client that waits reserves no lock, so two clients that need the same locks can't block each
- * other, whatever the order of their keys.
+ * `KMLOCK numkeys key [key ...] owner ttl-ms [WAIT ms [ASYNC id]]`. Acquires all locks in one step,
+ * or none. A client that waits reserves no lock, so two clients that need the same locks can't
+ * block each other, whatever the order of their keys.
  */
 const kmlock: Command = {
   name: 'kmlock',
@@ -378,18 +429,9 @@ const kmlock: Command = {
   summary:
     'Acquires several locks in one step. Returns their tokens, or nil if any of them is taken.',
   complexity: 'O(N), where N is the number of keys',
-  arguments: [
-    { name: 'numkeys', type: 'integer' },
-    KEYS,
-    OWNER,
-    TTL_MS,
-    { name: 'wait-ms', type: 'integer', token: 'WAIT', optional: true },
-  ],
+  arguments: [{ name: 'numkeys', type: 'integer' }, KEYS, OWNER, TTL_MS, WAIT, ASYNC],
   wait: {
-    msMaxOf(args) {
-      const group = parseGroup(args);
-      return 'kind' in group || group.waitMs === 0 ? undefined : group.waitMs;
-    },
+    msMaxOf: (args) => blockingMsOf(parseGroup(args)),
     ownerOf: groupOwnerOf,
     canRun: (lease, args) =>
       lease === undefined || findHold(lease, groupOwnerOf(args)) !== undefined,
@@ -400,6 +442,7 @@ const kmlock: Command = {
     const { keyspace, db, meter } = context;
     const group = parseGroup(args);
     if ('kind' in group) return group;
+    if (group.asyncAt > 0) return NO_ASYNC;
     const { keys, owner, ttl } = group;
     const expiresAtMs = parseExpiry(context, ttl, { unit: MILLISECONDS, commandName: 'kmlock' });
     if (typeof expiresAtMs !== 'number') return expiresAtMs;
@@ -427,23 +470,23 @@ function groupOwnerOf(args: readonly ByteString[]): ByteString {
   return args[2 + Number(args[1])] ?? '';
 }
 
-interface LockGroup {
+interface LockGroup extends WaitOptions {
   readonly keys: readonly ByteString[];
   readonly owner: ByteString;
   readonly ttl: ByteString;
-  readonly waitMs: number;
 }
 
 function parseGroup(args: readonly ByteString[]): LockGroup | ErrorReply {
   const keys = keysOf(kmlock, args);
   if (keys === undefined || keys.length === 0) return INVALID_COUNT;
   if (keys.length > limits.lockGroupCountMax) return TOO_MANY_LOCKS;
-  const [owner, ttl, wait, waitMs, ...more] = args.slice(2 + keys.length);
-  if (owner === undefined || ttl === undefined || more.length > 0) return SYNTAX_ERROR;
+  const [owner, ttl, ...words] = args.slice(2 + keys.length);
+  const areKnown = words.every((text, at) => at % 2 === 1 || /^(wait|async)$/i.test(text));
+  if (owner === undefined || ttl === undefined || words.length > 4) return SYNTAX_ERROR;
   if (owner === '') return NO_OWNER;
-  if (wait === undefined) return { keys, owner, ttl, waitMs: 0 };
-  const ms = asciiUpper(wait) === 'WAIT' ? parseWait(waitMs) : SYNTAX_ERROR;
-  return typeof ms === 'number' ? { keys, owner, ttl, waitMs: ms } : ms;
+  const options = areKnown ? parseOptions(args, 4 + keys.length) : SYNTAX_ERROR;
+  if ('kind' in options) return options;
+  return { keys, owner, ttl, waitMs: options.waitMs, asyncAt: options.asyncAt };
 }
 
 const INVALID_COUNT = error('ERR invalid numkeys value');
