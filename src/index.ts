@@ -12,7 +12,7 @@ export {
   UncertainError,
 } from './client/errors.ts';
 export type { IoredisConnection } from './client/ioredis-options.ts';
-export type { LockEvent } from './client/lease.ts';
 export type { Lock } from './client/lock.ts';
+export type { LockEvent } from './client/lock-channels.ts';
 export type { HolderInfo, LockInfo } from './client/lock-info.ts';
 export type { NodeOptions } from './client/settings.ts';

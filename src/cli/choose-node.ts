@@ -2,7 +2,8 @@ import { once } from 'node:events';
 import { Connection, type Login } from '../client/connection.ts';
 import { ReplyError } from '../client/errors.ts';
 import { isTemporary } from '../client/failures.ts';
-import { patienceMsMax, pause, timerMsMax } from '../client/nodes.ts';
+import { patienceMsMax } from '../client/lane.ts';
+import { pause, timerMsMax } from '../client/timers.ts';
 
 /*
  * A command uses the first listed node that replies. An open connection proves nothing, because the
@@ -63,7 +64,7 @@ export async function chooseNode(nodes: readonly Candidate[], timeoutMs: number)
     if (search.signal.aborted) break;
     const attempt = new AbortController();
     attempts.push(tryNode(node).then(() => attempt.abort()));
-    await pause(patienceMsMax, attempt.signal, search.signal);
+    await pause(patienceMsMax, AbortSignal.any([attempt.signal, search.signal]));
   }
   await Promise.race([Promise.all(attempts), searchEnded]);
   for (const each of connections) if (each !== chosen?.connection) each.close();

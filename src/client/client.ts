@@ -1,18 +1,26 @@
 import { randomUUID } from 'node:crypto';
-import { setMaxListeners } from 'node:events';
 import { hostname } from 'node:os';
 import { findErrorKind } from '../base/error-kind.ts';
 import { ownerWithMinimumHold } from '../base/minimum-hold.ts';
-import { changesConnection, isRepeatable, keyPositionsOf, type Words } from './command-keys.ts';
-import { Unanswered } from './connection.ts';
+import { Acquisition, type Refusal } from './acquisition.ts';
+import {
+  changesConnection,
+  isRepeatable,
+  keyPositionsOf,
+  mayBlock,
+  type Words,
+} from './command-keys.ts';
 import { Databases } from './databases.ts';
+import { findLoginUser } from './denials.ts';
 import { type Candidate, type ElectionOptions, elect, observe } from './election.ts';
 import { LockLostError, LockTimeoutError, ReplyError } from './errors.ts';
+import { findBlocker, findLock } from './holders.ts';
 import { type IoredisConnection, isIoredis, watchDatabase } from './ioredis-options.ts';
-import { findLock, Lease, publish } from './lease.ts';
+import { type Confirmation, Lease } from './lease.ts';
 import { Lock } from './lock.ts';
+import { publish } from './lock-channels.ts';
 import { type LockInfo, lockInfoOf } from './lock-info.ts';
-import { type Nodes, stayAlive } from './nodes.ts';
+import { closedError, type Nodes } from './nodes.ts';
 import {
   type Bytes,
   badOption,
@@ -25,7 +33,9 @@ import {
   readText,
   readWhole,
 } from './option-values.ts';
+import { Trace } from './pending-request.ts';
 import { type ClientOptions, readSettings } from './settings.ts';
+import { onAbort, stayAlive } from './timers.ts';
 
 export type { ClientOptions };
 
@@ -74,13 +84,14 @@ export class FencepostClient {
   readonly #databases: Databases;
   readonly #name: string;
   readonly #locks = new Set<Lock>();
+  readonly #acquisitions = new Set<Acquisition>();
   readonly #checkDatabase: (() => void) | undefined;
 
   /**
    * Doesn't connect yet.
    *
    * @param options the addresses and login, a URL, or an ioredis `Redis` or `Cluster` to copy them
-   *   from. The client opens its own connections, because a client that waits blocks one
+   *   from. The client opens its own connections, a few for each node
    * @throws FencepostError BAD_OPTION if an option is invalid, or contradicts another one
    */
   constructor(options: ClientOptions | IoredisConnection | string | URL = {}) {
@@ -112,7 +123,7 @@ export class FencepostClient {
 
   /** Like `acquire`, but returns null instead of throwing a `LockTimeoutError`. */
   async tryAcquire(name: Bytes | readonly Bytes[], options: AcquireOptions): Promise<Lock | null> {
-    const result = await this.#acquire(this.#databases.selected, name, options);
+    const result = await this.#acquire(this.#databases.selected, name, options, false);
     return result instanceof Lock ? result : null;
   }
 
@@ -256,11 +267,13 @@ export class FencepostClient {
 
   /**
    * Closes all connections. Locks that weren't released are no longer extended: their signals
-   * abort, and they expire.
+   * abort, and they expire. Calls that are still acquiring a lock reject, and the client takes up
+   * to a second to release what the server has granted to them.
    */
   async close(): Promise<void> {
     for (const lock of this.#locks) lock.lose('closed');
-    this.#databases.close();
+    for (const acquisition of this.#acquisitions) acquisition.cancel(closedError());
+    await this.#databases.close();
   }
 
   /** Keeps an election in the current database: in another one, it would elect a second leader. */
@@ -282,12 +295,20 @@ export class FencepostClient {
 
   async #call(nodes: Nodes, words: Words): Promise<unknown> {
     this.#checkDatabase?.();
-    const key = String(words[keyPositionsOf(words)[0] ?? 1] ?? '');
+    const names = [...new Set(keyPositionsOf(words).map((at) => String(words[at])))];
     const isAtMostOnce = !isRepeatable(words);
-    const unanswered = isAtMostOnce ? new Unanswered() : undefined;
-    const { reply } = await nodes
-      .request(words, { key, limitMs: nodes.replyMsMax, isAtMostOnce, unanswered })
-      .finally(() => unanswered?.abandon());
+    const { reply } = await nodes.request(words, {
+      key: names[0] ?? String(words[1] ?? ''),
+      limitMs: nodes.replyMsMax,
+      lane: mayBlock(words) ? 'blocking' : 'main',
+      names,
+      isAtMostOnce,
+      abandonsCopies: isAtMostOnce,
+      trace: isAtMostOnce ? new Trace() : undefined,
+    });
+    // The connection for extensions has to log in too.
+    const username = findLoginUser(words);
+    if (username !== undefined) nodes.login = { username, password: String(words.at(-1)) };
     return reply;
   }
 
@@ -297,18 +318,20 @@ export class FencepostClient {
     options: AcquireOptions,
     holdMsMin = 0,
   ): Promise<Lock> {
-    const result = await this.#acquire(nodes, name, options, holdMsMin);
+    const result = await this.#acquire(nodes, name, options, true, holdMsMin);
     if (result instanceof Lock) return result;
-    throw new LockTimeoutError(readNames(name).join(), Number(options.waitMs ?? 0), result);
+    const names = readNames(name);
+    const holder = result.holder ?? (await findBlocker(nodes, names));
+    throw new LockTimeoutError(names.join(), Number(options.waitMs ?? 0), holder);
   }
 
-  /** Returns the holder, or null if it is unknown, if the lock can't be acquired. */
   async #acquire(
     nodes: Nodes,
     name: Bytes | readonly Bytes[],
     options: AcquireOptions,
+    wantsHolder: boolean,
     holdMsMin = 0,
-  ): Promise<Lock | LockInfo | null> {
+  ): Promise<Lock | Refusal> {
     this.#checkDatabase?.();
     const startMs = performance.now();
     const given = readOptions(options, acquireReaders, 'acquire');
@@ -322,13 +345,24 @@ export class FencepostClient {
     if ([shared, limit, others.length].filter(Boolean).length > 1) {
       throw badOption("shared, limit and several names can't be combined");
     }
-    // Many calls may share a signal, for example that of a shutdown.
-    if (signal) setMaxListeners(0, signal);
+    if (signal?.aborted) throw signal.reason;
     const isOwnerChosen = given.owner !== undefined;
     const names = [first, ...others] as const;
     const lease = new Lease(nodes, { names, owner, isOwnerChosen, ttlMs, holdMsMin, mode });
-    const answer = await lease.acquire(waitMs, signal);
-    if (answer.kind === 'refusal') return answer.holder;
+    const acquisition = new Acquisition(nodes, lease, { waitMs, wantsHolder });
+    const stopListening = onAbort(signal, () => acquisition.cancel(signal?.reason));
+    this.#acquisitions.add(acquisition);
+    let answer: Confirmation | Refusal;
+    try {
+      answer = await acquisition.run();
+    } finally {
+      stopListening();
+      this.#acquisitions.delete(acquisition);
+    }
+    acquisition.throwIfCancelled();
+    if (answer.kind === 'refusal') return answer;
+    lease.begin(answer);
+    if (answer.node) nodes.prepareExtensions(answer.node, () => this.#locks.size > 0);
     const onEnd = (lock: Lock) => this.#locks.delete(lock);
     const lock = new Lock({ lease, grant: answer, maxHoldMs, onEnd });
     this.#locks.add(lock);

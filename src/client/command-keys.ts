@@ -38,7 +38,18 @@ export function isRepeatable(words: Words): boolean {
 /** Returns whether a command would affect the other commands that share its connection. */
 export function changesConnection(words: Words): boolean {
   const isReplyMode = nameOf(words) === 'client' && /^reply$/i.test(String(words[1]));
-  return isReplyMode || /^(multi|reset|monitor|[ps]?subscribe)$/.test(nameOf(words));
+  if (isReplyMode || lockOptionsOf(words).includes('async')) return true;
+  return /^(multi|reset|monitor|kpoll|[ps]?subscribe)$/.test(nameOf(words));
+}
+
+/** Returns whether a command may keep its connection from running other commands. */
+export function mayBlock(words: Words): boolean {
+  return blocking.has(nameOf(words)) || lockOptionsOf(words).includes('wait');
+}
+
+/** Returns whether a command acquires a lock that ends with its connection. */
+export function isSessionLock(words: Words): boolean {
+  return lockOptionsOf(words).includes('session');
 }
 
 /** Adds a prefix to the keys of a command, or to its pattern for keys. */
@@ -84,19 +95,29 @@ function nameOf([name]: Words): string {
   return String(name).toLowerCase();
 }
 
+/** Returns the words after the time to live of `KLOCK` or `KMLOCK`, in lower case. */
+function lockOptionsOf(words: Words): readonly string[] {
+  const name = nameOf(words);
+  if (name !== 'klock' && name !== 'kmlock') return [];
+  const options = words.slice(name === 'klock' ? 4 : 4 + Number(words[1]));
+  return options.map((word) => String(word).toLowerCase());
+}
+
 function setOf(names: string): ReadonlySet<string> {
   return new Set(names.trim().split(/\s+/));
 }
 
 const keyless = setOf(`
   acl asking auth client cluster command config dbsize discard echo exec fencepost flushall flushdb
-  hello info kclients kdoctor keys klocks kstats latency module monitor multi ping psubscribe
-  publish pubsub punsubscribe quit randomkey readonly readwrite reset role scan script select
-  sentinel shutdown slowlog subscribe time unsubscribe unwatch wait`);
+  hello info kclients kdoctor keys klocks kpoll kstats latency module monitor multi ping
+  psubscribe publish pubsub punsubscribe quit randomkey readonly readwrite reset role scan
+  script select sentinel shutdown slowlog subscribe time unsubscribe unwatch wait`);
 
 const allKeys = setOf(`
   del exists mget sdiff sdiffstore sinter sinterstore ssubscribe sunion sunionstore sunsubscribe
   touch unlink watch`);
+
+const blocking = setOf('blmove blmpop blpop brpop brpoplpush bzmpop bzpopmax bzpopmin');
 
 const twoKeys = setOf('blmove brpoplpush lmove rename renamenx rpoplpush smove zrangestore');
 

@@ -172,6 +172,8 @@ export class Connection {
   /** When the server last replied, or got a command while no other was pending. */
   #silentSinceMs = 0;
   #silentMsMax = silentMsMin;
+  #isReferenced = true;
+  #closesIfIdle = true;
 
   /** @param address see `connect` */
   constructor(address: string, login: Login, tuning: Tuning = {}) {
@@ -190,6 +192,7 @@ export class Connection {
     });
     this.#redis.on('connect', () => {
       this.#silentSinceMs = performance.now();
+      if (!this.#isReferenced) this.#redis.stream.unref();
       this.#redis.stream.prependOnceListener('data', (chunk: Buffer) => {
         this.#hasReplied = chunk[0] !== tlsAlert;
         // ioredis takes this refusal for the reply to CLIENT SETNAME, whose errors it ignores.
@@ -203,7 +206,7 @@ export class Connection {
       this.#silentMsMax = Math.min(Math.max(silentMsMin, 2 * loginMs), silentMsMax);
       this.#silentSinceMs = performance.now();
       this.#redis.stream.setTimeout(idleMsMax, () => {
-        if (this.#pendingCount === 0) this.close();
+        if (this.#pendingCount === 0 && this.#closesIfIdle) this.close();
       });
     });
   }
@@ -241,6 +244,27 @@ export class Connection {
     if (this.#pendingCount === 0 || status === 'connect') return false;
     if (status === 'connecting') return this.#connector.isOverdue(silentMsMin);
     return performance.now() - this.#silentSinceMs > this.#silentMsMax;
+  }
+
+  /** How long a server that works may leave a command unanswered. */
+  get silentMsMax(): number {
+    return this.#silentMsMax;
+  }
+
+  /** Lets the process exit even while a reply is pending. Call it before the first command. */
+  unref(): this {
+    this.#isReferenced = false;
+    return this;
+  }
+
+  /** Keeps the connection open even while it is idle. */
+  keepOpen(): void {
+    this.#closesIfIdle = false;
+  }
+
+  /** Ends this side of the connection. The server still replies. */
+  endOutput(): void {
+    this.#redis.stream.end();
   }
 
   /** Says what the connection is waiting for, unless it is ready or closed. */
@@ -318,7 +342,7 @@ export class Connection {
     if (this.#pendingCount === 0) this.#silentSinceMs = performance.now();
     this.#pendingCount += 1;
     // ioredis creates the socket after the first command was queued.
-    this.#redis.stream?.ref();
+    if (this.#isReferenced) this.#redis.stream?.ref();
     try {
       const reply = await request();
       this.#user = findLoginUser(words) ?? this.#user;
@@ -354,37 +378,6 @@ export class Connection {
   #close(failure: Error): void {
     this.#failure ??= failure;
     this.#redis.disconnect();
-  }
-}
-
-/**
- * Commands that could harm a later lease. Suppose that a frozen node keeps a release, and the
- * client acquires the lock again through another node. When the first node resumes, only the closed
- * connection shows that the release is old.
- */
-export class Unanswered {
-  readonly #commands = new Set<{ readonly connection: Connection }>();
-  #isAbandoned = false;
-
-  get isAbandoned(): boolean {
-    return this.#isAbandoned;
-  }
-
-  async send(connection: Connection, words: Words): Promise<unknown> {
-    if (this.#isAbandoned) throw new Error('the client has abandoned the command');
-    const command = { connection };
-    this.#commands.add(command);
-    try {
-      return await connection.send(words);
-    } finally {
-      this.#commands.delete(command);
-    }
-  }
-
-  /** Closes the connections that still owe a reply, and sends nothing more. */
-  abandon(): void {
-    this.#isAbandoned = true;
-    for (const { connection } of this.#commands) connection.close();
   }
 }
 

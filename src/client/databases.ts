@@ -40,8 +40,8 @@ export class Databases {
     }
   }
 
-  close(): void {
-    for (const nodes of this.#byNumber.values()) nodes.close();
+  async close(): Promise<void> {
+    await Promise.all([...this.#byNumber.values()].map((nodes) => nodes.close()));
   }
 
   #nodesOf(database: number): Nodes {

@@ -2,8 +2,8 @@ import type { FencepostClient } from './client.ts';
 import { isTemporary } from './failures.ts';
 import type { Lock } from './lock.ts';
 import type { LockInfo } from './lock-info.ts';
-import { pause, randomPauseMs, stayAlive } from './nodes.ts';
 import { readFunction, readOptions, readPositive, readSignal } from './option-values.ts';
+import { onAbort, pause, randomPauseMs, stayAlive } from './timers.ts';
 
 export interface ElectionOptions {
   /**
@@ -48,7 +48,7 @@ export async function elect(
       });
     if (lock === undefined) return;
     const resign = () => lock.lose('closed', signal?.reason);
-    signal?.addEventListener('abort', resign);
+    const stopListening = onAbort(signal, resign);
     const lost = new Promise((resolve) => lock.signal.addEventListener('abort', resolve));
     if (signal?.aborted) resign();
     const lead = async () => {
@@ -64,7 +64,7 @@ export async function elect(
     const results = await stayAlive(() =>
       Promise.allSettled([lead(), lost.then(() => onLost?.(lock.signal.reason))]),
     );
-    signal?.removeEventListener('abort', resign);
+    stopListening();
     await lock[Symbol.asyncDispose]();
     for (const result of results) if (result.status === 'rejected') throw result.reason;
     // Let another candidate take over.

@@ -56,18 +56,19 @@ export function quoted(text: string): string {
 export class LockTimeoutError extends Error {
   override readonly name = 'LockTimeoutError';
   readonly lockName: string;
-  /** Who holds the lock; null if it was released or taken at the last moment. */
+  /** Who holds the lock; null if it was released at the last moment, or if no node says. */
   readonly holder: LockInfo | null;
 
-  constructor(lockName: string, waitMs: number, holder: LockInfo | null) {
+  constructor(lockName: string, waitMs: number, holder: LockInfo | null | undefined) {
     const after = waitMs > 0 ? `not acquired within ${waitMs} ms` : 'not acquired';
     super(`lock ${quoted(lockName)} ${after}: ${describeHolder(holder)}`);
     this.lockName = lockName;
-    this.holder = holder;
+    this.holder = holder ?? null;
   }
 }
 
-function describeHolder(holder: LockInfo | null): string {
+function describeHolder(holder: LockInfo | null | undefined): string {
+  if (holder === undefined) return 'held by another client';
   if (holder === null) return 'other clients were first';
   const { owner, token, ttlMs } = holder;
   const seconds = Math.ceil(ttlMs / 1_000);

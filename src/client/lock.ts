@@ -1,7 +1,8 @@
 import { LockLostError, type LossReason, ReplyError } from './errors.ts';
 import { isTemporary } from './failures.ts';
-import { type Confirmation, type Lease, type LockEvent, publish } from './lease.ts';
-import { randomPauseMs, timerMsMax } from './nodes.ts';
+import type { Confirmation, Lease } from './lease.ts';
+import { type LockEvent, publish } from './lock-channels.ts';
+import { randomPauseMs, timerMsMax } from './timers.ts';
 
 /** A lease is extended after this fraction of its time to live. */
 const extensionFraction = 1 / 3;
@@ -63,7 +64,8 @@ export class Lock implements AsyncDisposable {
   }
 
   /**
-   * Releases the lock. If no node replies within five seconds, the lease expires on its own.
+   * Releases the lock. If no node replies within the client's `timeoutMs`, the promise rejects. The
+   * client then keeps trying in the background, unless the caller has chosen the owner.
    *
    * @returns false if it had already been lost
    * @throws FencepostError NO_REPLY, or the server's error

@@ -116,6 +116,7 @@ test('if the reply to a grant is lost, another node returns the same lease', asy
 });
 
 test('a client that gave up releases a lock that is granted later', async () => {
+  await client.get(key);
   for (const proxy of proxies) cut(proxy, 'requests');
   const acquired = client.acquire(key, { ttlMs: 60_000, waitMs: 200 });
   await expect(acquired).rejects.toMatchObject({ code: 'NO_REPLY' });
@@ -123,6 +124,15 @@ test('a client that gave up releases a lock that is granted later', async () => 
   // The request may have been sent through both nodes, so the lock may be granted twice.
   await expect.poll(async () => String(await eventsOf(key))).toMatch(/^(granted,released,?)+$/);
   await expect.poll(() => witness.get(key)).toBeNull();
+});
+
+test('an acquisition is never sent after its caller has given up', async () => {
+  for (const proxy of proxies) cut(proxy, 'requests');
+  const acquired = client.acquire(key, { ttlMs: 60_000, waitMs: 200 });
+  await expect(acquired).rejects.toMatchObject({ code: 'NO_REPLY' });
+  for (const proxy of proxies) cut(proxy, 'nothing');
+  await client.get(key);
+  expect(await eventsOf(key)).toEqual([]);
 });
 
 test('a client that is cancelled before it gets the reply releases the lock', async () => {

@@ -1,7 +1,7 @@
 import { once } from 'node:events';
 import { fileURLToPath } from 'node:url';
 import { FencepostError } from '../../base/errors.ts';
-import { stayAlive } from '../../client/nodes.ts';
+import { stayAlive } from '../../client/timers.ts';
 import {
   type LocalCluster,
   type LocalServerOptions,

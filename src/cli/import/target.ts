@@ -80,7 +80,7 @@ export class Target {
   }
 
   close(): void {
-    this.#nodes.close();
+    void this.#nodes.close(); // It never rejects, and has no release to wait for.
   }
 
   /** A large collection is built in a draft, so that clients never see a part of it. */

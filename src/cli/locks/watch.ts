@@ -10,8 +10,8 @@ import {
   type HistoryEvent,
   trackingCommand,
 } from '../../client/lock-events.ts';
-import { pause } from '../../client/nodes.ts';
 import { readSettings } from '../../client/settings.ts';
+import { pause } from '../../client/timers.ts';
 import { chooseNode } from '../choose-node.ts';
 import { exitCodes } from '../exit-codes.ts';
 import { formatCell, nameCell, type Output } from '../output.ts';

@@ -1,0 +1,213 @@
+import { ReplyError } from './errors.ts';
+import { isTemporary } from './failures.ts';
+import type { Confirmation, Lease } from './lease.ts';
+import { type Link, queueMsMax } from './link.ts';
+import { publish } from './lock-channels.ts';
+import { type LockInfo, lockInfoOf } from './lock-info.ts';
+import type { Nodes } from './nodes.ts';
+import type { Answer, PendingRequest, QueueWish } from './pending-request.ts';
+import { backoffMs, timerMsMax } from './timers.ts';
+import type { Node } from './topology.ts';
+
+/** The lock has other holders. */
+export interface Refusal {
+  readonly kind: 'refusal';
+  /** Undefined unless the reply has named the holder. */
+  readonly holder: LockInfo | undefined;
+}
+
+export interface AcquisitionOptions {
+  readonly waitMs: number;
+  /** Whether the caller needs the holder if the lock is taken. */
+  readonly wantsHolder: boolean;
+}
+
+/** The minimum time to wait for the first reply, because the client may have to connect. */
+const firstReplyMsMin = 1_000;
+
+/** A grant is confirmed if it has waited in the queue for this fraction of the time to live. */
+const freshFraction = 0.1;
+
+/**
+ * A blocked connection shows no sign of life, so its client asks again after a third of the time to
+ * live, but within these limits. If the grant was lost, it finds out before the lease expires.
+ */
+const askAgainMs = { min: 500, max: 5_000 };
+
+/**
+ * One call of `acquire`. Usually it is a single request, which waits in the server's queue if the
+ * lock is taken. `KLOCK` returns the same lease if its owner already has it, so asking again is
+ * always safe.
+ */
+export class Acquisition {
+  readonly #nodes: Nodes;
+  readonly #lease: Lease;
+  readonly #options: AcquisitionOptions;
+  readonly #endMs: number;
+  /** Whether a node has said that the lock is taken. That then explains a timeout. */
+  #isRefused = false;
+  /** How often a node has refused the wait, or ended it early. */
+  #failedWaitCount = 0;
+  /** The node on which a connection is blocked for this call. */
+  #blocked: { readonly node: Node } | undefined = undefined;
+  #cancellation: { readonly reason: unknown } | undefined = undefined;
+  #wake: (() => void) | undefined = undefined;
+
+  constructor(nodes: Nodes, lease: Lease, options: AcquisitionOptions) {
+    this.#nodes = nodes;
+    this.#lease = lease;
+    this.#options = options;
+    this.#endMs = performance.now() + (options.waitMs > 0 ? options.waitMs : nodes.replyMsMax);
+  }
+
+  /** @throws the reason of `cancel`, or the errors of `Nodes.request` if no node ever replied */
+  async run(): Promise<Confirmation | Refusal> {
+    try {
+      const result = await this.#repeat();
+      if (result.kind === 'refusal') this.#lease.giveUp(undefined);
+      return result;
+    } catch (failure) {
+      this.#lease.giveUp(failure);
+      this.throwIfCancelled();
+      if (this.#isRefused && this.#leftMs() <= 0) return { kind: 'refusal', holder: undefined };
+      throw failure;
+    }
+  }
+
+  /** Releases the lock at once, even if `run` is just returning it. */
+  cancel(reason: unknown): void {
+    this.#cancellation ??= { reason };
+    this.#lease.giveUp(reason);
+    this.#wake?.();
+  }
+
+  throwIfCancelled(): void {
+    if (this.#cancellation !== undefined) throw this.#cancellation.reason;
+  }
+
+  async #repeat(): Promise<Confirmation | Refusal> {
+    const { names, ttlMs } = this.#lease.options;
+    let limitMs = Math.max(this.#leftMs(), Math.min(firstReplyMsMin, this.#nodes.replyMsMax));
+    for (let mayWait = this.#options.waitMs > 0; ; limitMs = this.#leftMs()) {
+      this.throwIfCancelled();
+      if (this.#isRefused && limitMs <= 0) return { kind: 'refusal', holder: undefined };
+      const wait: QueueWish | undefined = mayWait ? this.#wish() : undefined;
+      let answer: Answer;
+      try {
+        answer = await this.#ask(limitMs, wait);
+      } catch (failure) {
+        // Without the wait, the next reply shows whether the error concerns the lock itself.
+        const isWaitRefused = wait?.wasSent && failure instanceof ReplyError;
+        if (!isWaitRefused || isTemporary(failure)) throw failure;
+        mayWait = false;
+        continue;
+      }
+      const { reply, sentAtMs, wasQueued, link } = answer;
+      const token = findToken(reply);
+      if (token !== undefined) {
+        const grant = { kind: 'grant', token, sentAtMs, node: link.lane.node } as const;
+        const isStale = wasQueued && performance.now() - sentAtMs > ttlMs * freshFraction;
+        if (!isStale && this.#lease.trustedMs(grant) > 0) return grant;
+        continue;
+      }
+      if (reply !== null) this.#lease.trace.runCount -= 1;
+      if (this.#options.waitMs === 0) {
+        return { kind: 'refusal', holder: lockInfoOf(reply, names[0]) ?? undefined };
+      }
+      this.#noteRefusal();
+      if (link.knowsAsync === false) await this.#block(link);
+      else if (!mayWait || wait?.wasSent) await this.#backOff();
+      mayWait = true;
+    }
+  }
+
+  #ask(limitMs: number, wait: QueueWish | undefined): Promise<Answer> {
+    const { names, mode } = this.#lease.options;
+    const { waitMs, wantsHolder } = this.#options;
+    // The holders of a semaphore would make each refusal large.
+    const getsHolder = wantsHolder && waitMs === 0 && names.length === 1 && mode.length === 0;
+    const words = this.#lease.lockCommand();
+    return this.#nodes.request(getsHolder ? [...words, 'GET'] : words, {
+      key: names[0],
+      limitMs,
+      lane: this.#lease.lane,
+      names,
+      owner: this.#lease.chosenOwner,
+      first: this.#blocked?.node,
+      trace: this.#lease.trace,
+      wait,
+    });
+  }
+
+  #wish(): QueueWish {
+    const onQueued = (request: PendingRequest): void => {
+      const leftMs = this.#leftMs();
+      if (!this.#isRefused && leftMs < firstReplyMsMin) request.limitTo(leftMs);
+      this.#noteRefusal();
+    };
+    return { endMs: this.#endMs, insists: this.#isRefused, wasSent: false, onQueued };
+  }
+
+  #noteRefusal(): void {
+    const { names, owner } = this.#lease.options;
+    if (!this.#isRefused && this.#leftMs() > 0) publish('wait', { name: names[0], owner });
+    this.#isRefused = true;
+  }
+
+  /** Waits on a connection of its own, for a node of release 0.8.0. That only wakes the call up. */
+  async #block({ lane: { node } }: Link): Promise<void> {
+    const { names, ttlMs } = this.#lease.options;
+    const limitMs = this.#leftMs();
+    if (limitMs <= 0 || this.#cancellation !== undefined) return;
+    if (this.#blocked?.node !== node) {
+      const blocked = { node };
+      this.#blocked = blocked;
+      const words = [
+        ...this.#lease.lockCommand(),
+        'WAIT',
+        Math.ceil(Math.min(limitMs, queueMsMax)),
+      ];
+      const options = { key: names[0], limitMs, first: node, isPinned: true, isBackground: true };
+      const end = (pauseMs: number): void => {
+        if (this.#blocked !== blocked) return;
+        this.#blocked = undefined;
+        setTimeout(() => this.#wake?.(), pauseMs).unref();
+      };
+      this.#nodes.request(words, { ...options, lane: 'blocking', trace: this.#lease.trace }).then(
+        () => end(0),
+        () => end(this.#nextPauseMs()),
+      );
+    }
+    await this.#sleep(Math.max(askAgainMs.min, Math.min(ttlMs / 3, askAgainMs.max)));
+  }
+
+  #backOff(): Promise<void> {
+    return this.#sleep(this.#nextPauseMs());
+  }
+
+  #nextPauseMs(): number {
+    this.#failedWaitCount += 1;
+    return backoffMs(this.#failedWaitCount, 8);
+  }
+
+  #sleep(ms: number): Promise<void> {
+    return new Promise((resolve) => {
+      if (this.#cancellation !== undefined) return resolve();
+      const timer = setTimeout(resolve, Math.min(ms, Math.max(0, this.#leftMs()) + 1, timerMsMax));
+      this.#wake = () => {
+        clearTimeout(timer);
+        resolve();
+      };
+    });
+  }
+
+  #leftMs(): number {
+    return this.#endMs - performance.now();
+  }
+}
+
+/** All tokens come from one counter, so the largest one is valid for all locks of `KMLOCK`. */
+function findToken(reply: unknown): number | undefined {
+  if (typeof reply === 'number') return reply;
+  return Array.isArray(reply) && typeof reply[0] === 'number' ? Math.max(...reply) : undefined;
+}

@@ -1,0 +1,230 @@
+import timers from 'node:timers';
+import { isUnknownOption } from '../base/error-kind.ts';
+import { limits } from '../base/limits.ts';
+import { isSessionLock } from './command-keys.ts';
+import type { Connection } from './connection.ts';
+import { failureOf, ReplyError, UncertainError } from './errors.ts';
+import type { Lane } from './lane.ts';
+import type { Copy, Outcome, PendingRequest } from './pending-request.ts';
+
+/** The server needs a finite time. A client that waits for longer than a day queues again. */
+export const queueMsMax = 86_400_000;
+
+/** An application's tests may replace the global one, and waits must still end then. */
+const { setImmediate } = timers;
+
+/**
+ * One connection, with the commands that it hasn't answered and the waits that it has queued. It
+ * decides once for all of them that the node has fallen silent.
+ */
+export class Link {
+  readonly lane: Lane;
+  readonly connection: Connection;
+  readonly openedMs = performance.now();
+  /** Whether the node knows the option `ASYNC`; undefined until a command has used it. */
+  knowsAsync: boolean | undefined = undefined;
+  #state: 'opening' | 'replying' | 'silent' | 'closed' = 'opening';
+  /** Set if it takes no new requests, and closes once it has answered its commands. */
+  #isRetired = false;
+  readonly #unanswered = new Set<Copy>();
+  readonly #waits = new Map<number, Copy>();
+  #lastWaitId = 0;
+  /** Any command ends the KPOLL before it, so only one at the end waits for results. */
+  #lastPoll: object | undefined = undefined;
+  #isFlushQueued = false;
+  #silentMs = 0;
+
+  constructor(lane: Lane, connection: Connection) {
+    this.lane = lane;
+    this.connection = connection;
+    connection.open().then(
+      () => {
+        if (this.#state !== 'opening') return;
+        this.#state = 'replying';
+        lane.noteOpen();
+      },
+      (failure) => this.#end(failure, true),
+    );
+  }
+
+  get isOpening(): boolean {
+    return this.#state === 'opening';
+  }
+
+  /** An idle connection closes without a failure that the link would see. */
+  get isClosed(): boolean {
+    return this.#state === 'closed' || (!this.isOpening && this.isIdle && !this.connection.isOpen);
+  }
+
+  get isReplying(): boolean {
+    return this.#state === 'replying' && this.connection.isOpen;
+  }
+
+  /** Whether it takes new requests. */
+  get isWorking(): boolean {
+    return this.isReplying && !this.#isRetired;
+  }
+
+  get isSilent(): boolean {
+    return this.#state === 'silent';
+  }
+
+  get isIdle(): boolean {
+    return this.#unanswered.size + this.#waits.size === 0;
+  }
+
+  /** The server would read no more. In the client, requests can still be cancelled. */
+  get isFull(): boolean {
+    return this.#unanswered.size >= limits.shareCountMax;
+  }
+
+  /** Whether closing it would make the outcome of a call unknown. */
+  get hasWrite(): boolean {
+    return [...this.#unanswered].some(({ request }) => request.options.isAtMostOnce);
+  }
+
+  send(request: PendingRequest): void {
+    // The node would count the caller twice, and only closing its connection ends the old wait.
+    for (const { link, waitId } of request.copies) if (waitId > 0) link.#isRetired = true;
+    const { wait, isRelease, isAtMostOnce } = request.options;
+    const sentAtMs = performance.now();
+    let { args } = request;
+    let waitId = 0;
+    if (wait !== undefined && (this.knowsAsync ?? wait.insists)) {
+      this.#lastWaitId += 1;
+      waitId = this.#lastWaitId;
+      wait.wasSent = true;
+      const waitMs = Math.ceil(Math.min(Math.max(wait.endMs - sentAtMs, 0), queueMsMax));
+      args = [...args, 'WAIT', waitMs, 'ASYNC', waitId];
+    }
+    const copy = { request, link: this, sentAtMs, waitId, isQueued: false };
+    if (this.#unanswered.size === 0) this.#silentMs = 0;
+    this.#unanswered.add(copy);
+    request.addCopy(copy);
+    this.connection.send(args).then(
+      (reply) => this.#receive(copy, reply),
+      (failure) => this.#receiveFailure(copy, failure),
+    );
+    this.#lastPoll = undefined;
+    if (this.#waits.size > 0) this.#flushSoon();
+    if (isAtMostOnce && isSessionLock(args)) this.connection.keepOpen();
+    if (isRelease && this.lane.name === 'blocking') {
+      // Now the node either ends the wait and releases its lock, or it runs the release.
+      this.#isRetired = true;
+      this.connection.endOutput();
+    }
+  }
+
+  /** @param elapsedMs leaves out the time in which this process couldn't read replies */
+  tick(elapsedMs: number): void {
+    const mayBlock = this.lane.name === 'blocking' && !this.#isRetired;
+    if (this.#state !== 'replying' || this.isIdle || mayBlock) return;
+    this.#silentMs += elapsedMs;
+    const pollMs = this.#unanswered.size === 0 ? limits.heldReplyMs : 0;
+    if (this.#silentMs <= this.connection.silentMsMax + pollMs) return;
+    // It stays open, because the node may still reply, and run the releases that follow.
+    this.#state = 'silent';
+    this.lane.noteSilence(this.#copies.map(({ request }) => request));
+  }
+
+  /** Commands that were already sent may still take effect. */
+  close(reason = new Error('the client closed the connection')): void {
+    this.connection.close(reason);
+    this.#end(reason, false);
+  }
+
+  /** The oldest first, so that waits keep their order on the next connection. */
+  get #copies(): readonly Copy[] {
+    return [...this.#waits.values(), ...this.#unanswered];
+  }
+
+  #receive(copy: Copy, reply: unknown): void {
+    if (!this.#unanswered.delete(copy)) return;
+    this.#noteReply();
+    this.lane.noteSuccess();
+    if (copy.waitId > 0) this.knowsAsync = true;
+    if (copy.waitId === 0 || reply !== 'QUEUED') return this.#finish(copy, reply);
+    copy.isQueued = true;
+    this.#waits.set(copy.waitId, copy);
+    this.#flushSoon();
+    if (!copy.request.isSettled) this.lane.host.noteQueued(copy.request);
+  }
+
+  #receiveFailure(copy: Copy, failure: unknown): void {
+    if (!(failure instanceof ReplyError)) return this.#end(failure, !this.#isRetired);
+    if (!this.#unanswered.delete(copy)) return;
+    this.#noteReply();
+    if (copy.waitId > 0 && isUnknownOption(failure.message)) this.knowsAsync = false;
+    this.#fail(copy, failure);
+  }
+
+  #receiveResults(results: unknown): void {
+    if (this.#state === 'closed') return;
+    this.#noteReply();
+    this.#flushSoon();
+    for (const [id, result] of Array.isArray(results) ? results : []) {
+      const copy = this.#waits.get(id);
+      if (copy === undefined) continue;
+      this.#waits.delete(id);
+      if (result instanceof Error) this.#fail(copy, failureOf(result));
+      else this.#finish(copy, result);
+    }
+  }
+
+  #finish(copy: Copy, reply: unknown): void {
+    copy.request.removeCopy(copy, reply === null ? 'refused' : 'answered');
+    this.lane.host.answer(copy, reply);
+  }
+
+  #fail(copy: Copy, failure: unknown): void {
+    const outcome: Outcome = failure instanceof UncertainError ? 'lost' : 'refused';
+    copy.request.removeCopy(copy, outcome);
+    this.lane.noteError(copy.request, failure, this);
+  }
+
+  #noteReply(): void {
+    this.#state = 'replying';
+    this.#silentMs = 0;
+    if (this.lane.size > 0 || this.#isRetired) this.#flushSoon();
+  }
+
+  /** Waits for the end of this turn of the event loop, so that its commands share one KPOLL. */
+  #flushSoon(): void {
+    if (this.#isFlushQueued) return;
+    this.#isFlushQueued = true;
+    setImmediate(() => {
+      this.lane.pump();
+      this.#isFlushQueued = false;
+      if (this.#state === 'closed') return;
+      if (this.#isRetired && this.#unanswered.size === 0) this.close();
+      else if (this.#waits.size > 0 && this.#lastPoll === undefined) this.#poll();
+    });
+  }
+
+  #poll(): void {
+    const poll = this.connection.send(['KPOLL']);
+    this.#lastPoll = poll;
+    poll.then(
+      (results) => {
+        if (this.#lastPoll === poll) this.#lastPoll = undefined;
+        this.#receiveResults(results);
+      },
+      // Another connection may work, also after an error reply.
+      (cause) => this.#end(cause instanceof ReplyError ? new Error(cause.message) : cause, true),
+    );
+  }
+
+  /** @param isNodesFault false if this client has closed the connection */
+  #end(failure: unknown, isNodesFault: boolean): void {
+    if (this.#state === 'closed') return;
+    const wasOpening = this.isOpening;
+    const copies = this.#copies;
+    this.#state = 'closed';
+    this.#unanswered.clear();
+    this.#waits.clear();
+    this.connection.close();
+    for (const copy of copies) copy.request.removeCopy(copy, 'lost');
+    const requests = copies.map(({ request }) => request);
+    this.lane.noteEnd({ failure, isNodesFault, wasOpening, requests });
+  }
+}

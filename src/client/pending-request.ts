@@ -1,0 +1,244 @@
+import type { Words } from './command-keys.ts';
+import { Failures } from './failures.ts';
+import type { Lane, LaneName } from './lane.ts';
+import type { Link } from './link.ts';
+import type { Place } from './order.ts';
+import { timerMsMax } from './timers.ts';
+import type { Node } from './topology.ts';
+
+/*
+ * The life cycle of a request of the client:
+ *
+ *   held      an earlier request for one of its names is on another connection (`order.ts`)
+ *   queued    its lane has no connection that works, or none with room (`lane.ts`)
+ *   sent      a link has a copy of it. A wait stays in this state until it has ended (`link.ts`)
+ *   paused    it has failed twice, and is queued again after a pause (`nodes.ts`)
+ *   settled   a copy was answered, its time is over, or its caller has cancelled it
+ *
+ * If a link falls silent, its requests are queued again, so a request can have several copies. A
+ * copy outlives its request until the link answers it or closes. A settled request is never sent.
+ */
+
+export interface RequestOptions {
+  /** Any key of the command. Its partition determines the node. */
+  readonly key: string;
+  /** After this time without a reply, the promise rejects. It counts from `sinceMs`, or now. */
+  readonly limitMs: number;
+  readonly sinceMs?: number | undefined;
+  /** The default is `main`. */
+  readonly lane?: LaneName | undefined;
+  /** The lane to use if `lane` can't connect to a node that works. */
+  readonly spareLane?: LaneName | undefined;
+  /** The command runs after the earlier ones for these names, and before the later ones. */
+  readonly names?: readonly string[] | undefined;
+  /** Set for a chosen owner. Its next command for one of the names waits for this one's end. */
+  readonly owner?: string | undefined;
+  /** After this time, another node gets the command too, even if the first one still replies. */
+  readonly patienceMs?: number | undefined;
+  /** The node to use instead of the leader, unless it has failed. */
+  readonly first?: Node | undefined;
+  /** Makes a single attempt, on `first`. */
+  readonly isPinned?: boolean;
+  /** Never sends the command again if it may have run. */
+  readonly isAtMostOnce?: boolean;
+  /** Doesn't keep the process alive. */
+  readonly isBackground?: boolean;
+  /** Follows the copies in `trace` on their connections. `close` waits for it. */
+  readonly isRelease?: boolean;
+  /**
+   * Set if a late copy could harm a later lease. Suppose that a frozen node keeps a release, and the
+   * client acquires the lock again through another node. When the first node resumes, only a closed
+   * connection shows that the release is old. So when the request settles, the connections that
+   * still have a copy of `trace` close. The request also rejects after `LATE`.
+   */
+  readonly abandonsCopies?: boolean;
+  readonly trace?: Trace | undefined;
+  readonly wait?: QueueWish | undefined;
+}
+
+/** Lets `KLOCK` or `KMLOCK` join the server's queue if the lock is taken. */
+export interface QueueWish {
+  readonly endMs: number;
+  /** Whether to ask even a node that may not know `ASYNC`. */
+  readonly insists: boolean;
+  /** Whether a link has asked. */
+  wasSent: boolean;
+  onQueued(request: PendingRequest): void;
+}
+
+export interface Answer {
+  readonly reply: unknown;
+  /** `performance.now()` just before the command with this reply was sent. */
+  readonly sentAtMs: number;
+  /** Whether the command was sent several times, so that an earlier one may have taken effect. */
+  readonly isRepeated: boolean;
+  /** Whether the reply is the result of a wait in the server's queue. */
+  readonly wasQueued: boolean;
+  readonly link: Link;
+}
+
+/** A command that a link has sent, and that has no result yet. */
+export interface Copy {
+  readonly request: PendingRequest;
+  readonly link: Link;
+  readonly sentAtMs: number;
+  /** The id after `ASYNC`; 0 without that option. */
+  readonly waitId: number;
+  isQueued: boolean;
+}
+
+/** The callbacks of `Nodes`, which all its requests share. */
+export interface RequestHost {
+  readonly configured: readonly string[];
+  countNodes(): number;
+  onTimeout(request: PendingRequest): void;
+  onSettled(request: PendingRequest): void;
+}
+
+export class PendingRequest {
+  /** The command without and with the prefix of its keys. */
+  readonly words: Words;
+  readonly args: Words;
+  readonly options: RequestOptions;
+  readonly promise: Promise<Answer>;
+  readonly copies: Copy[] = [];
+  isSettled = false;
+  /** The lane in which it is queued. */
+  lane: Lane | undefined = undefined;
+  /** Its places in the `Order`, and how many of them hold it back. */
+  places: readonly Place[] | undefined = undefined;
+  heldCount = 0;
+  /** The copies that have failed, and the end of its pause. */
+  failureCount = 0;
+  resumeMs = 0;
+  /** The nodes that have used up its `patienceMs`, and the timer for that. */
+  triedNodes: Set<Node> | undefined = undefined;
+  patienceTimer: NodeJS.Timeout | undefined = undefined;
+  readonly #host: RequestHost;
+  #resolve: (answer: Answer) => void = ignore;
+  #reject: (failure: unknown) => void = ignore;
+  #failures: Failures | undefined = undefined;
+  #sentCount = 0;
+  #limitTimer: NodeJS.Timeout | undefined = undefined;
+
+  constructor(words: Words, args: Words, options: RequestOptions, host: RequestHost) {
+    this.words = words;
+    this.args = args;
+    this.options = options;
+    this.#host = host;
+    this.promise = new Promise((resolve, reject) => {
+      this.#resolve = resolve;
+      this.#reject = reject;
+    });
+    const { limitMs, sinceMs, trace } = options;
+    this.limitTo(sinceMs === undefined ? limitMs : sinceMs + limitMs - performance.now());
+    trace?.requests.push(this);
+  }
+
+  get failures(): Failures {
+    this.#failures ??= new Failures(this.#host.configured, this.#host.countNodes());
+    return this.#failures;
+  }
+
+  /** Whether another copy is of no use: one is on a connection that delivers replies. */
+  get isServed(): boolean {
+    return this.copies.some(({ link }) => link.isReplying || this.options.isAtMostOnce);
+  }
+
+  /** Replaces the time limit. It counts from now. */
+  limitTo(ms: number): void {
+    clearTimeout(this.#limitTimer);
+    // If the process was suspended, the reply may already be in the socket: read it first. Timers
+    // can be a millisecond early.
+    const timeOut = (): unknown => setImmediate(() => this.isSettled || this.#host.onTimeout(this));
+    this.#limitTimer = setTimeout(timeOut, Math.min(Math.max(0, Math.ceil(ms)) + 1, timerMsMax));
+    if (this.options.isBackground) this.#limitTimer.unref();
+  }
+
+  addCopy(copy: Copy): void {
+    if (this.options.isAtMostOnce) this.failures.isInFlight = true;
+    this.#sentCount += 1;
+    this.copies.push(copy);
+    this.options.trace?.addCopy(copy);
+  }
+
+  removeCopy(copy: Copy, outcome: Outcome): void {
+    remove(this.copies, copy);
+    this.options.trace?.removeCopy(copy, outcome);
+  }
+
+  answer({ link, sentAtMs, isQueued }: Copy, reply: unknown): void {
+    if (this.isSettled) return;
+    this.#resolve({ reply, sentAtMs, isRepeated: this.#sentCount > 1, wasQueued: isQueued, link });
+    this.#settle(link);
+  }
+
+  /** @param link set if the failure is its reply */
+  fail(failure: unknown, link?: Link): void {
+    if (this.isSettled) return;
+    this.#reject(failure);
+    this.#settle(link);
+  }
+
+  #settle(link: Link | undefined): void {
+    const { trace, abandonsCopies } = this.options;
+    this.isSettled = true;
+    clearTimeout(this.#limitTimer);
+    clearTimeout(this.patienceTimer);
+    this.lane?.remove(this);
+    if (trace !== undefined) remove(trace.requests, this);
+    if (abandonsCopies) {
+      // A reply shows that its connection has run the earlier commands, and cancelled their waits.
+      for (const other of trace?.links ?? []) if (other !== link) other.close();
+    }
+    this.#host.onSettled(this);
+  }
+}
+
+/** `refused`: the copy has certainly changed nothing. `lost`: it may have run, or may still run. */
+export type Outcome = 'answered' | 'refused' | 'lost';
+
+/** What the commands of one lease or one call have left on the connections. */
+export class Trace {
+  /** The requests that aren't settled. */
+  readonly requests: PendingRequest[] = [];
+  /** The number of copies that were sent, except for those that were refused. */
+  runCount = 0;
+  hasLostCopy = false;
+  onLostCopy: (() => void) | undefined = undefined;
+  readonly #copies: Copy[] = [];
+
+  /** The links that still have a copy. */
+  get links(): readonly Link[] {
+    if (this.#copies.length === 0) return NO_LINKS;
+    return [...new Set(this.#copies.map(({ link }) => link))];
+  }
+
+  /** Rejects the requests, so that they aren't sent anymore. */
+  cancel(reason: unknown): void {
+    while (this.requests.length > 0) this.requests[0]?.fail(reason);
+  }
+
+  addCopy(copy: Copy): void {
+    this.runCount += 1;
+    this.#copies.push(copy);
+  }
+
+  removeCopy(copy: Copy, outcome: Outcome): void {
+    remove(this.#copies, copy);
+    if (outcome === 'refused') this.runCount -= 1;
+    if (outcome !== 'lost') return;
+    this.hasLostCopy = true;
+    this.onLostCopy?.();
+  }
+}
+
+const NO_LINKS: readonly Link[] = [];
+
+function remove<Item>(items: Item[], item: Item): void {
+  const at = items.indexOf(item);
+  if (at === items.length - 1) items.pop();
+  else if (at >= 0) items.splice(at, 1);
+}
+
+function ignore(): void {}

@@ -1,0 +1,68 @@
+/** With a longer delay, Node's timers would fire immediately. */
+export const timerMsMax = 2 ** 31 - 1;
+
+/** Pauses between attempts are random, so that clients don't retry at the same time. */
+export const randomPauseMs = (): number => 50 + Math.random() * 150;
+
+/** Returns a pause that doubles with each further failure, up to `factorMax` times the first. */
+export function backoffMs(failureCount: number, factorMax: number): number {
+  return randomPauseMs() * Math.min(2 ** (failureCount - 1), factorMax);
+}
+
+/** Keeps the process alive until the work is done. Neither a lock nor an idle connection does. */
+export async function stayAlive<Result>(work: () => Promise<Result> | Result): Promise<Result> {
+  const timer = setInterval(() => {}, timerMsMax);
+  try {
+    return await work();
+  } finally {
+    clearInterval(timer);
+  }
+}
+
+/** Resolves after `ms`, or as soon as the signal aborts. */
+export function pause(ms: number, signal?: AbortSignal): Promise<void> {
+  return new Promise((resolve) => {
+    if (signal?.aborted) return resolve();
+    const finish = (): void => {
+      clearTimeout(timer);
+      stopListening();
+      resolve();
+    };
+    const timer = setTimeout(finish, Math.min(ms, timerMsMax));
+    const stopListening = onAbort(signal, finish);
+  });
+}
+
+interface Listeners {
+  readonly all: Set<() => void>;
+  readonly notify: () => void;
+}
+
+const listenersBySignal = new WeakMap<AbortSignal, Listeners>();
+
+/**
+ * Calls `listener` when the signal aborts, unless the returned function is called first.
+ *
+ * Thousands of calls may share a signal, for example that of a shutdown. It gets only one listener,
+ * because Node.js warns about the eleventh, and `setMaxListeners` rejects the signals of jsdom.
+ */
+export function onAbort(signal: AbortSignal | undefined, listener: () => void): () => void {
+  if (signal === undefined) return doNothing;
+  const { all, notify } = listenersBySignal.get(signal) ?? addListeners(signal);
+  if (all.size === 0) signal.addEventListener('abort', notify);
+  all.add(listener);
+  return () => {
+    if (all.delete(listener) && all.size === 0) signal.removeEventListener('abort', notify);
+  };
+}
+
+function addListeners(signal: AbortSignal): Listeners {
+  const all = new Set<() => void>();
+  const notify = (): void => {
+    for (const listener of all) listener();
+  };
+  listenersBySignal.set(signal, { all, notify });
+  return { all, notify };
+}
+
+function doNothing(): void {}
