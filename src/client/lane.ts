@@ -174,11 +174,13 @@ export class Lane {
       this.#failureCount += 1;
       if (wasOpening) this.failure = failure;
     }
-    const queued = wasOpening && (!isNodesFault || this.isWorking) ? [] : this.#takeQueue();
-    for (const request of requests) this.host.retry(request, failure, this.node, true);
-    for (const request of queued) {
-      if (wasOpening) this.host.retry(request, failure, this.node, false);
-      else this.host.reroute(request);
+    if (!wasOpening) {
+      // The requests that were sent stay ahead of the queued ones.
+      const queued = this.#takeQueue();
+      for (const request of requests) this.host.retry(request, failure, this.node, true);
+      for (const request of queued) this.host.reroute(request);
+    } else if (isNodesFault && !this.isWorking) {
+      for (const request of [...this.#queue]) this.host.retry(request, failure, this.node, false);
     }
   }
 
@@ -209,8 +211,12 @@ export class Lane {
     return Math.min(backoffMs(this.#failureCount, factorMax), this.host.pauseMsMax);
   }
 
+  /** If one request finds no better node, nor would the thousands after it. */
   #rerouteQueue(): void {
-    for (const request of [...this.#queue]) this.host.reroute(request);
+    for (const request of this.#queue) {
+      this.host.reroute(request);
+      if (request.lane === this && !request.options.isPinned) return;
+    }
   }
 
   #takeQueue(): readonly PendingRequest[] {
