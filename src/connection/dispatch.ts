@@ -101,6 +101,7 @@ export class Dispatcher {
 
   /** Replies to a request that the parser discarded because it exceeded a limit. */
   rejectOversized(connection: Connection, excess: Excess, head: readonly ByteString[]): void {
+    connection.share.asyncWaits?.answerPoll();
     this.#reject(connection, undefined, head, oversizedRequest(excess));
   }
 

@@ -123,9 +123,7 @@ export class AsyncWaits {
       refusal: undefined,
       result: nilOf(command),
     };
-    answer.onDiscard = () => {
-      if (wait.state === 'trying' || isGrant(answer.reply)) this.#withdrawLater(wait);
-    };
+    answer.onDiscard = () => this.#withdrawLater(wait);
     // A release then cancels only one wait for each key, so its cost is bounded.
     if (call.keys.some((key) => this.#find(call.owner, work.db, key))) {
       wait.refusal = ALREADY_WAITING;
@@ -158,7 +156,7 @@ export class AsyncWaits {
     const waits = this.#finished.splice(0, limits.polledWaitCountMax);
     for (const wait of waits) this.#remove(wait);
     request.onDiscard = () => {
-      for (const wait of waits) if (isGrant(wait.result)) this.#withdrawLater(wait);
+      for (const wait of waits) this.#withdrawLater(wait);
     };
     request.finish(array(waits.map(({ call, result }) => array([integer(call.id), result]))));
   }
@@ -173,7 +171,7 @@ export class AsyncWaits {
       if (wait === undefined) continue;
       const hasJoined = wait.state !== 'trying';
       this.#cancel(wait);
-      if (hasJoined) this.#options.waits.cancel(wait.request, this.#share);
+      if (hasJoined) this.#withdraw(wait.request, this.#share);
     }
   }
 
@@ -271,15 +269,22 @@ export class AsyncWaits {
 
   /** Begins with the last wait, so that a released lock doesn't pass through all the others. */
   #withdrawSome(): void {
-    const { waits, turn } = this.#options;
+    const { turn } = this.#options;
     for (let left = turn.quota; left > 0 && !turn.isOver; left -= 1) {
       const request = this.#withdrawn.pop();
       if (request === undefined) return;
-      if (request.mayWait) waits.cancel(request);
-      else waits.revoke(request, this.#share);
+      // The end of a run in the connection's chain must follow that run.
+      this.#withdraw(request, request.mayWait ? undefined : this.#share);
       turn.readClock();
     }
     turn.enqueue(this.#withdrawal);
+  }
+
+  /** Releases the locks whatever the request's reply was, because `UNCERTAIN` may hide a grant. */
+  #withdraw(request: Request, share: Share | undefined): void {
+    const { waits } = this.#options;
+    if (request.mayWait && !request.isAnswered) waits.cancel(request, share);
+    else if (request.wasTried || request.state === 'queued') waits.revoke(request, share);
   }
 
   #find(owner: ByteString, db: number, key: ByteString): AsyncWait | undefined {
@@ -302,10 +307,6 @@ export class AsyncWaits {
 
 function nilOf({ name }: PartitionCommand): Reply {
   return name === 'kmlock' ? NULL_ARRAY : NULL;
-}
-
-function isGrant({ kind }: Reply): boolean {
-  return kind === 'integer' || kind === 'array';
 }
 
 function bytesOf({ work }: AsyncWait): number {

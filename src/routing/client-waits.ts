@@ -154,7 +154,8 @@ export class ClientWaits {
       const next = chain?.next;
       if (next !== undefined && (next.isSlow || next.bytes > limits.largeRequestBytes)) {
         this.#dropAfter(next);
-        if (!next.mayWait && !next.isAnswered) next.finish(NONE);
+        // The end of a wait has no deadline, and must still reach the leader.
+        if (next.hasDeadline && !next.isAnswered) next.finish(NONE);
       }
       for (let request = chain?.last; request !== undefined; ) {
         const { previous } = request;
