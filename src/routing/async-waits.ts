@@ -123,7 +123,7 @@ export class AsyncWaits {
       refusal: undefined,
       result: nilOf(command),
     };
-    answer.onDiscard = () => this.#withdrawLater(wait);
+    answer.onDiscard = () => this.#discard(wait);
     // A release then cancels only one wait for each key, so its cost is bounded.
     if (call.keys.some((key) => this.#find(call.owner, work.db, key))) {
       wait.refusal = ALREADY_WAITING;
@@ -262,6 +262,15 @@ export class AsyncWaits {
     wait.state = 'over';
   }
 
+  /** A first run may still fail for lack of a leader. Its end would then stay queued in vain. */
+  #discard(wait: AsyncWait): void {
+    if (wait.state !== 'trying') return this.#withdrawLater(wait);
+    wait.request.addStep((reply, next) => {
+      this.#withdrawLater(wait);
+      next(reply);
+    });
+  }
+
   #withdrawLater({ request }: AsyncWait): void {
     this.#withdrawn.push(request);
     this.#options.turn.enqueue(this.#withdrawal);
@@ -273,18 +282,16 @@ export class AsyncWaits {
     for (let left = turn.quota; left > 0 && !turn.isOver; left -= 1) {
       const request = this.#withdrawn.pop();
       if (request === undefined) return;
-      // The end of a run in the connection's chain must follow that run.
-      this.#withdraw(request, request.mayWait ? undefined : this.#share);
+      this.#withdraw(request, undefined);
       turn.readClock();
     }
     turn.enqueue(this.#withdrawal);
   }
 
-  /** Releases the locks whatever the request's reply was, because `UNCERTAIN` may hide a grant. */
   #withdraw(request: Request, share: Share | undefined): void {
     const { waits } = this.#options;
-    if (request.mayWait && !request.isAnswered) waits.cancel(request, share);
-    else if (request.wasTried || request.state === 'queued') waits.revoke(request, share);
+    if (!request.isAnswered) waits.cancel(request, share);
+    else if (mayHaveLocks(request)) waits.revoke(request, share);
   }
 
   #find(owner: ByteString, db: number, key: ByteString): AsyncWait | undefined {
@@ -307,6 +314,11 @@ export class AsyncWaits {
 
 function nilOf({ name }: PartitionCommand): Reply {
   return name === 'kmlock' ? NULL_ARRAY : NULL;
+}
+
+/** An error such as `UNCERTAIN` may hide a grant. */
+function mayHaveLocks({ wasTried, mayHaveRun, reply: { kind } }: Request): boolean {
+  return mayHaveRun || (wasTried && (kind === 'integer' || kind === 'array' || kind === 'error'));
 }
 
 function bytesOf({ work }: AsyncWait): number {

@@ -442,6 +442,16 @@ describe.each([
       expect(stateOf(cluster, 'b')).toBe('free');
     });
 
+    test('leaves no request behind if no leader has received it', () => {
+      const { cluster, client } = start();
+      cluster.isolate(nodeId);
+      cluster.run(2_000);
+      client.say(waitFor('b', 'x', 7));
+      client.close();
+      cluster.run(2 * limits.leaderWaitMs);
+      expect(client.node.router.oldestQueuedMicros).toBeUndefined();
+    });
+
     test('keeps a lease that its owner already had', () => {
       const { cluster, client } = start();
       talk(client.stopReading(), waitFor('a', 'me', 7));
