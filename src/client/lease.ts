@@ -4,7 +4,7 @@ import { ReplyError } from './errors.ts';
 import { isTemporary } from './failures.ts';
 import type { LaneName } from './lane.ts';
 import { lockInfoOf } from './lock-info.ts';
-import { type Nodes, replyMsDefault } from './nodes.ts';
+import { closedError, type Nodes, replyMsDefault } from './nodes.ts';
 import { type RequestOptions, Trace } from './pending-request.ts';
 import type { Node } from './topology.ts';
 
@@ -121,6 +121,7 @@ export class Lease implements Leftover {
   async release(): Promise<boolean | undefined> {
     const { trace } = this;
     const { replyMsMax: limitMs } = this.#nodes;
+    if (this.#nodes.isClosed) throw closedError();
     this.#isOver = true;
     if (trace.requests.length > 0) trace.cancel(new Error('the lease was released'));
     if (this.options.isOwnerChosen) return await this.#unlock({ limitMs });

@@ -158,7 +158,7 @@ export class Nodes {
 
   /**
    * Sends a release on the connections that still have an acquisition of its lease, because only
-   * there it can't arrive first. Returns a connection that replies and has any command of the lease.
+   * there it can't arrive first. Returns a link that replies and has a command of the lease.
    */
   #followCopies(request: PendingRequest): Link | undefined {
     const { trace, abandonsCopies } = request.options;

@@ -46,10 +46,10 @@ export interface RequestOptions {
   /** Follows the copies in `trace` on their connections. `close` waits for it. */
   readonly isRelease?: boolean;
   /**
-   * Set if a late copy could harm a later lease. Suppose that a frozen node keeps a release, and the
-   * client acquires the lock again through another node. When the first node resumes, only a closed
-   * connection shows that the release is old. So when the request settles, the connections that
-   * still have a copy of `trace` close. The request also rejects after `LATE`.
+   * Set if a late copy could harm a later lease. Suppose that a frozen node keeps a release, and
+   * the client acquires the lock again through another node. When the first node resumes, only a
+   * closed connection shows that the release is old. So when the request settles, the connections
+   * that still have a copy of `trace` close. The request also rejects after `LATE`.
    */
   readonly abandonsCopies?: boolean;
   readonly trace?: Trace | undefined;

@@ -5,7 +5,7 @@ import { Cluster, Redis } from 'ioredis';
 import { afterAll, beforeAll, describe, expect, onTestFinished, test, vi } from 'vitest';
 import { clientOptions } from '../../src/cli/connection-options.ts';
 import { redisServerOf } from '../../src/cli/operate/redis-servers.ts';
-import { isRepeatable, keyPositionsOf } from '../../src/client/command-keys.ts';
+import { isRepeatable, keyPositionsOf, mayBlock } from '../../src/client/command-keys.ts';
 import { readSettings } from '../../src/client/settings.ts';
 import { FencepostClient as DeprecatedClient } from '../../src/deprecated.ts';
 import { FencepostClient } from '../../src/index.ts';
@@ -270,6 +270,8 @@ describe('keyPrefix', () => {
       }
       if (countAt !== undefined) expected.push(countAt + 1, countAt + 1 + countedStep);
       expect(keyPositionsOf(words(command.name)), command.name).toEqual(expected);
+      const waits = command.wait !== undefined && command.group !== 'lease';
+      expect(mayBlock([command.name]), command.name).toBe(waits);
       const mayWrite = command.flags.includes('write') && command.name !== 'kfence';
       if (mayWrite) expect(isRepeatable([command.name]), command.name).toBe(false);
     }

@@ -1,0 +1,77 @@
+import { execFile } from 'node:child_process';
+import { once } from 'node:events';
+import { createServer } from 'node:net';
+import { promisify } from 'node:util';
+import { expect, onTestFinished, test } from 'vitest';
+import { FencepostClient } from '../../src/index.ts';
+import { array, bulk, encodeReply, integer } from '../../src/resp/reply.ts';
+import { addressOf } from '../../src/server/listener.ts';
+import { repositoryFolder } from '../harness/product.ts';
+
+const ttlMs = 600_000;
+const held = encodeReply(array([bulk('ttl-ms'), integer(ttlMs)]), 2);
+
+/** Starts a node whose replies the test can change. It records the commands about locks. */
+async function startNode(replies: Record<string, string>) {
+  const received: string[] = [];
+  const server = createServer((socket) => {
+    socket.on('error', () => {});
+    socket.on('data', (bytes) => {
+      for (const [, name = ''] of String(bytes).matchAll(/\*\d+\r\n\$\d+\r\n(\w+)/g)) {
+        if (name.startsWith('K')) received.push(name);
+        socket.write(replies[name] ?? ':1\r\n');
+      }
+    });
+  });
+  await once(server.listen(0, '127.0.0.1'), 'listening');
+  const { port } = addressOf(server);
+  const client = new FencepostClient({ port, timeoutMs: 1_000 });
+  onTestFinished(async () => {
+    await client.close();
+    server.close();
+  });
+  return { client, port, received };
+}
+
+test.for(['CLUSTERDOWN', 'UNCERTAIN', 'LATE'])(
+  'a release that gets %s is repeated in the background until it has run',
+  async (code) => {
+    const replies = { KUNLOCK: `-${code} not now\r\n`, KGET: held };
+    const { client, received } = await startNode(replies);
+    const lock = await client.acquire('job', { ttlMs, waitMs: 60_000 });
+    await expect(lock.release()).rejects.toMatchObject({ code });
+    received.length = 0;
+    replies.KUNLOCK = ':1\r\n';
+    await expect.poll(() => received.slice(-2)).toEqual(['KGET', 'KUNLOCK']);
+  },
+);
+
+test('a release is not repeated blindly once its lease may have expired', async () => {
+  const { port, received } = await startNode({ KUNLOCK: '-CLUSTERDOWN\r\n', KGET: '$-1\r\n' });
+  const client = new FencepostClient({ port, timeoutMs: 60_000 });
+  const lock = await client.acquire('job', { ttlMs: 1_500 });
+  await lock.release();
+  await client.close();
+  expect(received.slice(-2)).toEqual(['KUNLOCK', 'KGET']);
+});
+
+test('the release of a chosen owner is not repeated in the background', async () => {
+  const { client, received } = await startNode({ KUNLOCK: '-CLUSTERDOWN\r\n' });
+  const lock = await client.acquire('job', { ttlMs, waitMs: 60_000, owner: 'me' });
+  await expect(lock.release()).rejects.toThrow();
+  await client.close();
+  expect(received).not.toContain('KGET');
+});
+
+test('a release in the background does not keep the process alive', async () => {
+  const { port, received } = await startNode({ KUNLOCK: '', KGET: '' });
+  const program = `
+    const { FencepostClient } = require('fencepost/client');
+    const client = new FencepostClient({ port: ${port}, timeoutMs: 300 });
+    client.acquire('job', { ttlMs: ${ttlMs}, waitMs: 60_000 })
+      .then((lock) => lock.release())
+      .catch(({ code }) => setTimeout(() => console.log(code), 2_000));`;
+  const options = { cwd: repositoryFolder(), timeout: 60_000 };
+  const { stdout } = await promisify(execFile)(process.execPath, ['-e', program], options);
+  expect([stdout, received.at(-1)]).toEqual(['NO_REPLY\n', 'KGET']);
+});
