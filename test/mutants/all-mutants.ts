@@ -1,3 +1,4 @@
+import { asyncWaitMutants } from './async-wait-mutants.ts';
 import { classes } from './classes.ts';
 import { connectionMutants } from './connection-mutants.ts';
 import { containmentMutants } from './containment-mutants.ts';
@@ -27,6 +28,7 @@ export const mutants: readonly Mutant[] = [
   ...nodeMutants,
   ...forwardingMutants,
   ...connectionMutants,
+  ...asyncWaitMutants,
   ...voteMutants,
   ...lateMutants,
   ...heartbeatMutants,

@@ -28,6 +28,7 @@ async function openSimulator({ catcher, nodes, needs = [] }: CatcherOptions): Pr
     isPartial: catcher === 'partial',
     hasClockTokens: catcher === 'clock-tokens',
     hasLateLocks: catcher === 'late-locks',
+    isMostlyAsync: catcher === 'async-waits',
   };
   return async (seed, untilMs) => {
     const profile = drawProfile(new Prng(seed), options);

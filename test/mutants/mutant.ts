@@ -11,10 +11,10 @@ export interface Edit {
 
 /**
  * The program that searches for the bug: the simulator, also with mostly Redlock clients, mostly
- * careless clients, one sick part at a time, `--tokens-above now` or delayed lock clients, or
- * random tests of the Raft core alone, or of routing on nodes whose disks never fail, or the
- * comparison with separate Redis servers, or commands that throw at each of their writes, or a
- * simulated cluster with a wrong replica, or with a successor.
+ * careless clients, one sick part at a time, `--tokens-above now`, delayed lock clients or waits
+ * with `ASYNC`, or random tests of the Raft core alone, or of routing on nodes whose disks never
+ * fail, or the comparison with separate Redis servers, or commands that throw at each of their
+ * writes, or a simulated cluster with a wrong replica, or with a successor.
  */
 export const catchers = [
   'simulator',
@@ -23,6 +23,7 @@ export const catchers = [
   'partial',
   'clock-tokens',
   'late-locks',
+  'async-waits',
   'core',
   'routing',
   'comparison',

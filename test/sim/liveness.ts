@@ -24,6 +24,7 @@ const probeTtlMs = 60_000;
 export async function probe(world: World, advance: (ms: number) => Promise<void>): Promise<void> {
   await advance(settleTicks * world.profile.tickMs);
   world.stopClients();
+  const stoppedAtMicros = world.scheduler.nowMicros;
   const { roster, replies } = world;
   const nodes = roster.of('joining', 'member');
   const open = new Set<string>();
@@ -63,6 +64,7 @@ export async function probe(world: World, advance: (ms: number) => Promise<void>
   }
   world.collections.finish();
   world.pipelines.finish();
+  world.asyncWaits.settle(stoppedAtMicros);
 }
 
 /** Checks that all membership changes are complete: exactly these nodes are voters. */

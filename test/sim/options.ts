@@ -18,6 +18,8 @@ export interface SimOptions {
   readonly clockTokens: boolean;
   /** See `ProfileOptions.hasLateLocks`. */
   readonly lateLocks: boolean;
+  /** See `ProfileOptions.isMostlyAsync`. */
+  readonly asyncWaits: boolean;
   /** Whether `Cover` chooses the seeds, from `seed` upwards. */
   readonly cover: boolean;
   /** The number of threads that run seeds. */
@@ -40,6 +42,7 @@ export const usage = `usage: npm run sim -- [options]
   --partial     one disk or link at a time is sick, and no holder may lose its lock
   --clock-tokens every seed has --tokens-above now, not only a third of those above a million
   --late-locks  every cluster has delayed lock clients, not only a third of those above a million
+  --async-waits most requests come from clients that wait with ASYNC
   --cover       run a few short seeds from --seed on, until every kind of fault and client occurred
   --jobs N      run seeds on N threads
   --keep-going  continue after a violation, and list all of them at the end
@@ -67,6 +70,7 @@ export function parseOptions(args: readonly string[]): SimOptions {
       partial: { type: 'boolean', default: false },
       'clock-tokens': { type: 'boolean', default: false },
       'late-locks': { type: 'boolean', default: false },
+      'async-waits': { type: 'boolean', default: false },
       cover: { type: 'boolean', default: false },
       jobs: { type: 'string' },
       'keep-going': { type: 'boolean', default: false },
@@ -96,6 +100,7 @@ export function parseOptions(args: readonly string[]): SimOptions {
     partial: values.partial,
     clockTokens: values['clock-tokens'],
     lateLocks: values['late-locks'],
+    asyncWaits: values['async-waits'],
     cover: values.cover,
     jobs: Math.max(1, numberOf(values.jobs, 'jobs') ?? 1),
     keepGoing: values['keep-going'],
@@ -113,6 +118,7 @@ export function profileOptionsOf(options: SimOptions): ProfileOptions {
     isPartial: options.partial,
     hasClockTokens: options.clockTokens,
     hasLateLocks: options.lateLocks,
+    isMostlyAsync: options.asyncWaits,
   };
 }
 

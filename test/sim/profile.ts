@@ -75,6 +75,8 @@ export interface Profile {
   readonly lateClientCount?: number;
   /** Whether a client acquires and releases locks while its node is delayed. */
   readonly hasLateLocks?: boolean;
+  /** Whether two clients wait with `ASYNC`. */
+  readonly hasAsyncWaits?: boolean;
   /** The number of clients that release locks with a plain DEL. Three correct ones join them. */
   readonly workerClientCount?: number;
   /** Whether two workers of each kind have the same host, and the same name if any. */
@@ -161,6 +163,10 @@ export interface ProfileOptions {
   readonly hasClockTokens?: boolean;
   /** Adds pauses and `LateLockClient`, except to a single node and with `isPartial`. */
   readonly hasLateLocks?: boolean;
+  /** Adds `AsyncWaitClient` to the other clients. */
+  readonly hasAsyncWaits?: boolean;
+  /** Whether the only clients are `AsyncWaitClient` and `SimClient`, which then hardly pause. */
+  readonly isMostlyAsync?: boolean;
 }
 
 /** Limits of a connection that the short pipelines and replies of simulated clients reach. */
@@ -182,6 +188,11 @@ export function isLateLockSeed(seed: number): boolean {
   return seed >= firstHighSeed && seed % 3 === 1;
 }
 
+/** Returns whether a seed adds `AsyncWaitClient` to its other clients. */
+export function isAsyncWaitSeed(seed: number): boolean {
+  return seed >= firstHighSeed && seed % 3 === 2;
+}
+
 /**
  * Returns how often the replicas compare their state; 0 for never. Short intervals meet more of the
  * faults.
@@ -192,7 +203,8 @@ export function comparisonMsOf(seed: number): number {
 }
 
 export function drawProfile(prng: Prng, options: ProfileOptions): Profile {
-  const plain = drawWithoutClock(prng, options);
+  const base = drawWithoutClock(prng, options);
+  const plain = options.hasAsyncWaits ? { ...base, hasAsyncWaits: true } : base;
   const drawn = options.hasLateLocks ? withLateLocks(plain) : plain;
   if (!options.hasClockTokens) return drawn;
   const faults = drawn.hasSickParts ? [] : [...new Set([...drawn.faults, ...clockFaultKinds])];
@@ -241,6 +253,11 @@ function drawWithoutClock(prng: Prng, options: ProfileOptions): Profile {
   const changes = changeKinds.filter((kind) => prng.oneIn(2) && fits(kind, nodeCount));
   if (options.isPartial) return withSickParts(drawn);
   if (options.isCareless) return withWorkers({ ...drawn, faults: [...faults, ...changes] }, prng);
+  if (options.isMostlyAsync) {
+    const clients = { hasAsyncWaits: true, thinkMs: 400, safetyMs: 120_000 };
+    const connectionLimits = prng.pick([{}, smallBuffers, smallBuffers]);
+    return { ...drawn, ...clients, connectionLimits, faults: [...faults, ...changes] };
+  }
   if (options.isRedlock) {
     const knobs = { ...drawn.knobs, votesMsMin: 1_000 };
     const clients = { clientCount: 1, redlockClientCount: 3, thinkMs: 400, ttlMsMax: 300 };

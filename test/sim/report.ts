@@ -41,7 +41,8 @@ export async function reportFailure(
     .join('');
   const clock = options.clockTokens ? ' --clock-tokens' : '';
   const late = options.lateLocks ? ' --late-locks' : '';
-  print(`repeat with: npm run sim -- --seed ${seed}${nodes}${kind}${clock}${late} --trace`);
+  const waits = options.asyncWaits ? ' --async-waits' : '';
+  print(`repeat with: npm run sim -- --seed ${seed}${nodes}${kind}${clock}${late}${waits} --trace`);
 }
 
 /** Adds up the results of all seeds. */

@@ -44,6 +44,12 @@ export interface RunCounts {
   /** Clients that waited for a lock: those that got it, and those that disconnected. */
   readonly served: number;
   readonly left: number;
+  /** The ends of waits with `ASYNC`, and the locks left behind; see `AsyncWaitChecker`. */
+  readonly asyncServed: number;
+  readonly asyncCancelled: number;
+  readonly asyncCancelledGrants: number;
+  readonly asyncRevoked: number;
+  readonly asyncLocksLeft: number;
   /** Confirmed requests for ephemeral locks. */
   readonly ephemeral: number;
   /** Checked replies to pipelined commands. */
@@ -191,6 +197,11 @@ function resultOf(seed: number, world: World, violation: BrokenInvariant | undef
     batches: clientCounts.batches,
     quorums: world.votes.quorumCount,
     left: queues.leftCount,
+    asyncServed: world.asyncWaits.servedCount,
+    asyncCancelled: world.asyncWaits.cancelledCount,
+    asyncCancelledGrants: world.asyncWaits.cancelledGrantCount,
+    asyncRevoked: world.asyncWaits.revokedCount,
+    asyncLocksLeft: world.asyncWaits.leftCount,
     findings: world.findings.findingCount,
     delayedByNetwork: world.findings.delayedByNetworkCount,
     delayedInCluster: world.findings.delayedInClusterCount,

@@ -267,7 +267,7 @@ export class SimClient {
 }
 
 /** Returns how many clients may hold the lock at the same time, including this one. */
-function ownerCountMaxOf(operation: Operation): number {
+export function ownerCountMaxOf(operation: Operation): number {
   if (operation.kind !== 'acquire' && operation.kind !== 'extend') return 1;
   if (operation.sharing === 'SHARED') return Number.POSITIVE_INFINITY;
   return operation.sharing === 'LIMIT' ? permitCount : 1;

@@ -1,4 +1,6 @@
 import { Prng } from '../harness/prng.ts';
+import type { AsyncWaitChecker } from './async-wait-checker.ts';
+import { AsyncWaitClient } from './async-wait-client.ts';
 import { BatchClient } from './batch-client.ts';
 import { ChannelClient } from './channel-client.ts';
 import type { ConnectionOptions } from './client-connection.ts';
@@ -34,7 +36,7 @@ import { WorkerClient, type WorkerClientOptions } from './worker-client.ts';
 /**
  * A client that runs transactions, pipelines or batches, uses channels, collections, ephemeral
  * locks, Redlock or caches, locks carelessly, sends heartbeats, flushes a database, overloads a
- * node, or times out.
+ * node, times out, or waits with `ASYNC`.
  */
 export interface OtherClient {
   start(): void;
@@ -55,6 +57,7 @@ export interface TrafficOptions {
   readonly votes: VoteChecker;
   readonly guard: GuardChecker;
   readonly late: LateChecker;
+  readonly asyncWaits: AsyncWaitChecker;
   readonly strikeNow: () => void;
   readonly delay: (nodeId: number, pauseMs?: number) => void;
   readonly overload: OverloadClientOptions['overload'];
@@ -69,6 +72,7 @@ const names = [0, 1];
 /** These clients pause longer by this factor, because a transaction consists of many requests. */
 const patience = 3;
 const batchThinkMs = 20_000;
+export const asyncWaitClientCount = 2;
 const slots = names.map((at) => ['a', 'b', 'c'].map((key) => `{many:${at}}.${key}`));
 const channels = names.map((at) => `news:${at}`);
 
@@ -149,6 +153,10 @@ export function otherClients(options: TrafficOptions): readonly OtherClient[] {
     clients.push(new LateLockClient({ ...connection(clients.length), ...late }));
   for (const List of profile.hasTwoPorts ? listClients : []) {
     clients.push(new List({ ...connection(clients.length), nodeCount: profile.nodeCount }));
+  }
+  for (let at = 0; profile.hasAsyncWaits && at < asyncWaitClientCount; at += 1) {
+    const own = { ...options, checker: options.asyncWaits };
+    clients.push(new AsyncWaitClient({ ...own, ...connection(clients.length) }));
   }
   return clients;
 }

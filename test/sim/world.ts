@@ -2,6 +2,7 @@ import { limits } from '../../src/base/limits.ts';
 import { refusalCode } from '../../src/cluster/admission.ts';
 import { firstIncarnation } from '../../src/cluster/member-record.ts';
 import type { AppliedEffect } from '../../src/keyspace/effect.ts';
+import { holdersOf } from '../../src/keyspace/holders.ts';
 import { partitionOfSlot, slotOf } from '../../src/keyspace/slot.ts';
 import {
   OTHER_PORT,
@@ -13,6 +14,8 @@ import type { PeerHello, Refusal } from '../../src/transport/handshake.ts';
 import type { RaftPacket } from '../../src/transport/packet.ts';
 import { Prng } from '../harness/prng.ts';
 import { sha1Hex } from '../harness/request.ts';
+import { AsyncWaitChecker } from './async-wait-checker.ts';
+import { asyncRequestCountMax } from './async-wait-client.ts';
 import { batchCountMax } from './batch-client.ts';
 import { CollectionChecker } from './collection-checker.ts';
 import { stringsOf } from './collection-request.ts';
@@ -30,6 +33,7 @@ import { PipelineChecker } from './pipeline-checker.ts';
 import {
   comparisonMsOf,
   drawProfile,
+  isAsyncWaitSeed,
   isClockSeed,
   isLateLockSeed,
   type Profile,
@@ -52,7 +56,7 @@ import { foundersOf, type NodeObserver, SimNode } from './sim-node.ts';
 import { type SentRequest, SimSocket } from './sim-socket.ts';
 import { StateTrace } from './state-trace.ts';
 import { TokenChecker } from './token-checker.ts';
-import { type OtherClient, otherClients } from './traffic.ts';
+import { asyncWaitClientCount, type OtherClient, otherClients } from './traffic.ts';
 import { TransactionChecker } from './transaction-checker.ts';
 import { TrustBook } from './trust-book.ts';
 import { check } from './violation.ts';
@@ -81,6 +85,8 @@ const goneStartsOneIn = 4;
 const upgradeStepMs = 500;
 /** In a cluster without faults, the leader learns within this time that a client has left. */
 const cancelMicrosMax = 2_000_000;
+/** A node sees the close of a client that didn't read, and withdraws its waits, within this time. */
+const withdrawalMicrosMax = 2_000_000 + cancelMicrosMax;
 const watchMicros = 1_000_000;
 const clientDelayMicrosMax = 2_000;
 
@@ -110,6 +116,7 @@ export class World {
   readonly guard: GuardChecker;
   readonly findings: FindingChecker;
   readonly late: LateChecker;
+  readonly asyncWaits: AsyncWaitChecker;
   readonly clientCounts: ClientCounts = {
     sent: 0,
     done: 0,
@@ -144,15 +151,13 @@ export class World {
   /** The last time at which `#watchFaults` found a fault, and the leaders that it last saw. */
   #flawedAtMicros = 0;
   #lastLeaders: string | undefined;
+  #calmSinceMicros = 0;
 
   constructor(options: WorldOptions) {
     const { seed } = options;
     this.#seed = seed;
     const prng = new Prng(seed);
-    const hasClockTokens = options.hasClockTokens === true || isClockSeed(seed);
-    const hasLateLocks = options.hasLateLocks === true || isLateLockSeed(seed);
-    this.profile =
-      options.profile ?? drawProfile(prng, { ...options, hasClockTokens, hasLateLocks });
+    this.profile = options.profile ?? drawProfile(prng, withFlagsOfSeed(options));
     const { profile, scheduler, tokens } = this;
     Object.assign(limits, { comparisonMs: comparisonMsOf(seed) }, profile.knobs);
     this.#trace =
@@ -169,6 +174,7 @@ export class World {
     this.ephemeral = new EphemeralChecker();
     this.messages = new MessageChecker(() => scheduler.nowMicros);
     this.queues = new QueueChecker(this.book);
+    this.asyncWaits = new AsyncWaitChecker(this.book);
     this.votes = new VoteChecker(this.book, () => scheduler.nowMicros);
     const trace = (line: string): void => this.#trace?.tell(line);
     const { book } = this;
@@ -238,9 +244,12 @@ export class World {
   observe(): void {
     this.#observeTokens();
     if (this.#touched.size === 0) return;
-    const { redlockClientCount, batchClientCount, nodeCount } = this.profile;
+    const { redlockClientCount, batchClientCount, nodeCount, hasAsyncWaits } = this.profile;
     const countMax =
-      waitingMax + redlockClientCount * nodeCount * inFlightMax + batchClientCount * batchCountMax;
+      waitingMax +
+      redlockClientCount * nodeCount * inFlightMax +
+      batchClientCount * batchCountMax +
+      (hasAsyncWaits ? asyncWaitClientCount * asyncRequestCountMax : 0);
     for (const nodeId of this.#touched) {
       const node = this.#node(nodeId);
       const partitions = node.process?.partitions;
@@ -306,6 +315,7 @@ export class World {
           this.pipelines.committed(each);
           if (each.kind === 'put') {
             for (const owner of stringsOf(each.lease)) this.#trust.granted(owner);
+            for (const { owner } of holdersOf(each.lease)) this.asyncWaits.granted(owner);
             const { token, key, value: owner } = each.lease;
             if (each.minted) this.ephemeral.granted(partition, { token, key, owner });
           } else if (each.kind === 'publish') messages.committed(each);
@@ -351,6 +361,7 @@ export class World {
       votes: this.votes,
       guard: this.guard,
       late: this.late,
+      asyncWaits: this.asyncWaits,
       strikeNow: () => this.nemesis.strikeNow(),
       delay: (nodeId, pauseMs) => this.nemesis.delay(nodeId, pauseMs),
       overload: (nodeId, ms) => this.#node(nodeId).process?.overload(ms),
@@ -412,6 +423,7 @@ export class World {
             };
             this.#trace?.tell(describe());
             this.late.written(sent, reply);
+            this.asyncWaits.written(args, reply);
             const refusal = /^(NOSCRIPT|LOCKED|TRYAGAIN the lock was not acquired)\b/;
             if (reply.kind !== 'error' || refusal.test(reply.text)) return;
             if (reply.text === OTHER_PORT.text && args[1]?.startsWith('claimed-')) return;
@@ -441,8 +453,19 @@ export class World {
   /** Notes faults that may be over by the time that `#wasFlawlessSince` is asked. */
   #watchFaults(): void {
     if (!this.#isFlawless) this.#flawedAtMicros = this.scheduler.nowMicros;
+    if (this.profile.hasAsyncWaits) this.#checkClosedWaits();
     this.#lastLeaders = this.#leaders;
     this.scheduler.after(watchMicros, () => this.#watchFaults());
+  }
+
+  /** Checks the waits of all closed connections, once the cluster has been calm for long enough. */
+  #checkClosedWaits(): void {
+    const { nowMicros } = this.scheduler;
+    const leaders = this.#leaders;
+    const isCalm = leaders !== undefined && leaders === this.#lastLeaders;
+    if (!isCalm || !this.#wasCalmSince(nowMicros)) this.#calmSinceMicros = nowMicros;
+    const dueMicros = nowMicros - withdrawalMicrosMax;
+    if (this.#calmSinceMicros < dueMicros && this.#isCommitted) this.asyncWaits.settle(dueMicros);
   }
 
   #wasFlawlessSince(sinceMicros: number): boolean {
@@ -663,6 +686,7 @@ export class World {
 
   nodeDied(nodeId: number): void {
     this.#stoppedAtMicros.set(nodeId, this.scheduler.nowMicros);
+    this.asyncWaits.nodeDied(nodeId);
     for (const client of [...this.#clients, ...this.#others]) client.nodeDied(nodeId);
   }
 
@@ -671,6 +695,15 @@ export class World {
     if (node === undefined) throw new RangeError(`unknown node ${nodeId}`);
     return node;
   }
+}
+
+function withFlagsOfSeed({ seed, ...options }: WorldOptions): ProfileOptions {
+  return {
+    ...options,
+    hasClockTokens: options.hasClockTokens === true || isClockSeed(seed),
+    hasLateLocks: options.hasLateLocks === true || isLateLockSeed(seed),
+    hasAsyncWaits: options.hasAsyncWaits === true || isAsyncWaitSeed(seed),
+  };
 }
 
 function shorten(text: string): string {
