@@ -35,6 +35,9 @@ import type { Share } from './share.ts';
  * From `joining` on, it is an ordinary wait in a chain of its own, so the connection's later
  * commands pass it. Its first run must keep the connection's order, though. So unless it can run at
  * once, it is first `trying`: it runs in the connection's chain, without being allowed to wait.
+ *
+ * That run must not take a lock for which an earlier wait of the connection is still `trying`. Such
+ * a wait only passes through the chain, joins after the earlier one, and always replies `QUEUED`.
  */
 type WaitState = 'trying' | 'joining' | 'queued' | 'finished' | 'over';
 
@@ -56,6 +59,8 @@ export interface WaitOrder {
 
 interface AsyncWait extends WaitOrder {
   state: WaitState;
+  /** Whether it has no first run, because an earlier wait for one of its keys is `trying`. */
+  isBehind: boolean;
   /** Has the command's own reply. */
   readonly answer: Request;
   /** The run in the connection's chain, or the wait that has followed it. */
@@ -82,6 +87,8 @@ export class AsyncWaits {
   readonly #options: AsyncWaitsOptions;
   /** The waits that a release cancels, by owner and then by `placeOf`. */
   readonly #byOwner = new ChurnMap<ByteString, Map<string, AsyncWait>>();
+  /** The last wait for each place that is `trying`. */
+  readonly #trying = new ChurnMap<string, AsyncWait>();
   /** The waits that are `joining`, and since when. */
   readonly #joining = new ChurnMap<AsyncWait, number>();
   #finished: AsyncWait[] = [];
@@ -118,6 +125,7 @@ export class AsyncWaits {
       work,
       queue,
       state: 'trying',
+      isBehind: false,
       answer,
       request: new Request(work, command),
       refusal: undefined,
@@ -129,8 +137,9 @@ export class AsyncWaits {
       wait.refusal = ALREADY_WAITING;
     } else if (call.waitMs === 0) wait.refusal = wait.result;
     else this.#index(wait);
-    const runsAtOnce = queue.mayRunAtOnce(this.#share) && this.#findRefusal(wait) === undefined;
-    if (runsAtOnce) this.#join(wait);
+    const mayJoin = this.#findRefusal(wait) === undefined;
+    wait.isBehind = mayJoin && call.keys.some((key) => this.#trying.has(placeOf(work.db, key)));
+    if (mayJoin && !wait.isBehind && queue.mayRunAtOnce(this.#share)) this.#join(wait);
     else this.#try(wait);
     return answer;
   }
@@ -194,14 +203,19 @@ export class AsyncWaits {
   }
 
   #try(wait: AsyncWait): void {
-    wait.request.onDone((reply) => {
-      if (reply.kind !== 'null' && reply.kind !== 'null-array') return this.#finish(wait, reply);
+    const places = wait.call.keys.map((key) => placeOf(wait.work.db, key));
+    for (const place of places) this.#trying.set(place, wait);
+    const run = wait.isBehind ? new Request({ kind: 'read-index' }) : wait.request;
+    run.onDone((reply) => {
+      for (const place of places) if (this.#trying.get(place) === wait) this.#trying.delete(place);
+      const mustWait = reply.kind === (wait.isBehind ? 'integer' : nilOf(wait.command).kind);
+      if (!mustWait) return this.#finish(wait, reply);
       const refusal = this.#findRefusal(wait);
       if (refusal !== undefined) return this.#finish(wait, refusal);
       wait.request = new Request(wait.work, wait.command);
       this.#join(wait);
     });
-    this.#options.submit(wait.queue, wait.request, this.#share);
+    this.#options.submit(wait.queue, run, this.#share);
   }
 
   #findRefusal({ refusal }: AsyncWait): Reply | undefined {
@@ -233,6 +247,8 @@ export class AsyncWaits {
   #finish(wait: AsyncWait, result: Reply): void {
     if (wait.state === 'finished' || wait.state === 'over') return;
     wait.result = result;
+    // Later commands may have passed it, which only `QUEUED` allows.
+    if (wait.isBehind) this.#confirm(wait);
     if (wait.state === 'queued') {
       wait.state = 'finished';
       this.#finished.push(wait);

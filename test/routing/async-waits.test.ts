@@ -227,6 +227,20 @@ describe.each([
       expect(pollNow(client)).toBe('*3 *2 :1 :2 *2 :2 :4 *2 :3 :5');
     });
 
+    test('ahead of a later wait of its pipeline, if the lock is released in between', () => {
+      const { cluster, client } = start();
+      const replies = talk(client, waitFor('a', 'x', 7), 'KUNLOCK a me', waitFor('a', 'y', 8));
+      expect(replies).toMatch(/^(\+QUEUED|:2) :1 \+QUEUED$/);
+      expect(stateOf(cluster, 'a')).toBe('x +1');
+    });
+
+    test('behind an earlier wait of its pipeline, and gets a token only in that order', () => {
+      const { client } = start();
+      const waits = [1, 2].map((id) => `${waitFor('b', `x${id}`, id)} LIMIT 2`);
+      const replies = `${talk(client, ...waits, 'KEXTEND b x2 60000')} ${pollNow(client)}`;
+      expect(replies).toBe(nodeId === 1 ? ':2 :3 :3 *0' : ':2 +QUEUED $-1 *1 *2 :2 :3');
+    });
+
     test('in its database, whichever the connection selects later', () => {
       const { holder, client } = startWaiting();
       expect(talk(client, 'SELECT 1', 'KLOCK a other 60000')).toBe('+OK :2');
