@@ -306,7 +306,7 @@ export class AsyncWaits {
 
   #withdraw(request: Request, share: Share | undefined): void {
     const { waits } = this.#options;
-    if (!request.isAnswered) waits.cancel(request, share);
+    if (request.mayWait && !request.isAnswered) waits.cancel(request, share);
     else if (mayHaveLocks(request)) waits.revoke(request, share);
   }
 

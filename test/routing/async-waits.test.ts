@@ -466,6 +466,14 @@ describe.each([
       expect(client.node.router.oldestQueuedMicros).toBeUndefined();
     });
 
+    test('has nothing to release if it was cancelled behind an earlier wait', () => {
+      const { cluster, client } = start();
+      talk(client.stopReading(), waitFor('a', 'x', 7), waitFor('a', 'y', 8), 'KUNLOCK a y');
+      client.close();
+      cluster.settle();
+      expect(stateOf(cluster, 'a')).toBe('me +0');
+    });
+
     test('keeps a lease that its owner already had', () => {
       const { cluster, client } = start();
       talk(client.stopReading(), waitFor('a', 'me', 7));
