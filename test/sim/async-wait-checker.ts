@@ -33,7 +33,7 @@ export class AsyncWaitChecker {
   cancelledGrantCount = 0;
   /** The grants that a node has released, because it couldn't write them. */
   revokedCount = 0;
-  /** The locks that a closed connection has left behind: the grant was written, or the node died. */
+  /** The locks that closed connections have left: the grant was written, or the node died. */
   leftCount = 0;
   readonly #book: Pick<LeaseBook, 'leaseAt'>;
   /** By owner. */
@@ -95,7 +95,7 @@ export class AsyncWaitChecker {
     for (const wait of this.#open.values()) if (wait.nodeId === nodeId) wait.hasNodeDied = true;
   }
 
-  /** Checks the waits that were closed before this time. Their nodes have reached a leader since. */
+  /** Checks the waits that were closed before this time. Their nodes have since had a leader. */
   settle(closedBeforeMicros: number): void {
     for (const [owner, wait] of this.#open) {
       if (wait.closedAtMicros >= closedBeforeMicros) continue;

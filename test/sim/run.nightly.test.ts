@@ -138,6 +138,11 @@ describe('gapsOf', () => {
     lateUnlocks: 0,
     lateLocksLeft: 0,
     clockTokens: 0,
+    asyncServed: 0,
+    asyncCancelled: 0,
+    asyncCancelledGrants: 0,
+    asyncRevoked: 0,
+    asyncLocksLeft: 0,
     absurdClockTokens: 0,
   };
 

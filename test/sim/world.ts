@@ -85,7 +85,7 @@ const goneStartsOneIn = 4;
 const upgradeStepMs = 500;
 /** In a cluster without faults, the leader learns within this time that a client has left. */
 const cancelMicrosMax = 2_000_000;
-/** A node sees the close of a client that didn't read, and withdraws its waits, within this time. */
+/** A node sees that a client which didn't read has left, and ends its waits, within this time. */
 const withdrawalMicrosMax = 2_000_000 + cancelMicrosMax;
 const watchMicros = 1_000_000;
 const clientDelayMicrosMax = 2_000;
