@@ -108,6 +108,7 @@ export class Acquisition {
         const grant = { kind: 'grant', token, sentAtMs, node: link.lane.node } as const;
         const isStale = wasQueued && performance.now() - sentAtMs > ttlMs * freshFraction;
         if (!isStale && this.#lease.trustedMs(grant) > 0) return grant;
+        mayWait = false;
         continue;
       }
       if (reply !== null) this.#lease.trace.runCount -= 1;

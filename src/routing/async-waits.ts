@@ -36,8 +36,9 @@ import type { Share } from './share.ts';
  * commands pass it. Its first run must keep the connection's order, though. So unless it can run at
  * once, it is first `trying`: it runs in the connection's chain, without being allowed to wait.
  *
- * That run must not take a lock for which an earlier wait of the connection is still `trying`. Such
- * a wait only passes through the chain, joins after the earlier one, and always replies `QUEUED`.
+ * Of two plain waits for one key, the second can't have the lock before the first. So while the
+ * first is `trying`, the second only passes through the chain, joins after it, and replies
+ * `QUEUED`. Other waits keep their first run, because both may get the lock at once.
  */
 type WaitState = 'trying' | 'joining' | 'queued' | 'finished' | 'over';
 
@@ -59,7 +60,7 @@ export interface WaitOrder {
 
 interface AsyncWait extends WaitOrder {
   state: WaitState;
-  /** Whether it has no first run, because an earlier wait for one of its keys is `trying`. */
+  /** Whether it has no first run, because an earlier wait for its key is `trying`. */
   isBehind: boolean;
   /** Has the command's own reply. */
   readonly answer: Request;
@@ -87,7 +88,7 @@ export class AsyncWaits {
   readonly #options: AsyncWaitsOptions;
   /** The waits that a release cancels, by owner and then by `placeOf`. */
   readonly #byOwner = new ChurnMap<ByteString, Map<string, AsyncWait>>();
-  /** The last wait for each place that is `trying`. */
+  /** The last plain wait for each place that is `trying`. */
   readonly #trying = new ChurnMap<string, AsyncWait>();
   /** The waits that are `joining`, and since when. */
   readonly #joining = new ChurnMap<AsyncWait, number>();
@@ -138,7 +139,7 @@ export class AsyncWaits {
     } else if (call.waitMs === 0) wait.refusal = wait.result;
     else this.#index(wait);
     const mayJoin = this.#findRefusal(wait) === undefined;
-    wait.isBehind = mayJoin && call.keys.some((key) => this.#trying.has(placeOf(work.db, key)));
+    wait.isBehind = mayJoin && call.isPlain && this.#trying.has(placeOf(work.db, call.keys[0] ?? ''));
     if (mayJoin && !wait.isBehind && queue.mayRunAtOnce(this.#share)) this.#join(wait);
     else this.#try(wait);
     return answer;
@@ -203,11 +204,11 @@ export class AsyncWaits {
   }
 
   #try(wait: AsyncWait): void {
-    const places = wait.call.keys.map((key) => placeOf(wait.work.db, key));
-    for (const place of places) this.#trying.set(place, wait);
+    const place = placeOf(wait.work.db, wait.call.keys[0] ?? '');
+    if (wait.call.isPlain && wait.refusal === undefined) this.#trying.set(place, wait);
     const run = wait.isBehind ? new Request({ kind: 'read-index' }) : wait.request;
     run.onDone((reply) => {
-      for (const place of places) if (this.#trying.get(place) === wait) this.#trying.delete(place);
+      if (this.#trying.get(place) === wait) this.#trying.delete(place);
       const mustWait = reply.kind === (wait.isBehind ? 'integer' : nilOf(wait.command).kind);
       if (!mustWait) return this.#finish(wait, reply);
       const refusal = this.#findRefusal(wait);

@@ -234,11 +234,11 @@ describe.each([
       expect(stateOf(cluster, 'a')).toBe('x +1');
     });
 
-    test('behind an earlier wait of its pipeline, and gets a token only in that order', () => {
+    test('only if it must, so a free permit is taken before the next command runs', () => {
       const { client } = start();
       const waits = [1, 2].map((id) => `${waitFor('b', `x${id}`, id)} LIMIT 2`);
       const replies = `${talk(client, ...waits, 'KEXTEND b x2 60000')} ${pollNow(client)}`;
-      expect(replies).toBe(nodeId === 1 ? ':2 :3 :3 *0' : ':2 +QUEUED $-1 *1 *2 :2 :3');
+      expect(replies).toBe(':2 :3 :3 *0');
     });
 
     test('in its database, whichever the connection selects later', () => {

@@ -17,6 +17,8 @@ export interface OwnedLocks {
 export interface AsyncCall extends OwnedLocks {
   readonly id: number | bigint;
   readonly waitMs: number;
+  /** Whether it is a `KLOCK` without `SHARED` or `LIMIT`. */
+  readonly isPlain: boolean;
   /** The same command without `ASYNC id`, which a leader of any release can run. */
   readonly args: readonly ByteString[];
 }

@@ -316,6 +316,7 @@ export function findAsyncCall(
     keys: keysOf(command, args) ?? [],
     owner: command.wait?.ownerOf?.(args) ?? '',
     waitMs,
+    isPlain: 'mode' in options && options.mode === 'exclusive',
     args: args.toSpliced(asyncAt, 2),
   };
 }
