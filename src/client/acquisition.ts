@@ -6,7 +6,7 @@ import { publish } from './lock-channels.ts';
 import { type LockInfo, lockInfoOf } from './lock-info.ts';
 import type { Nodes } from './nodes.ts';
 import type { Answer, PendingRequest, QueueWish } from './pending-request.ts';
-import { backoffMs, timerMsMax } from './timers.ts';
+import { randomPauseMs, timerMsMax } from './timers.ts';
 import type { Node } from './topology.ts';
 
 /** The lock has other holders. */
@@ -46,8 +46,6 @@ export class Acquisition {
   readonly #endMs: number;
   /** Whether a node has said that the lock is taken. That then explains a timeout. */
   #isRefused = false;
-  /** How often a node has refused the wait, or ended it early. */
-  #failedWaitCount = 0;
   /** The node on which a connection is blocked for this call. */
   #blocked: { readonly node: Node } | undefined = undefined;
   #cancellation: { readonly reason: unknown } | undefined = undefined;
@@ -117,7 +115,7 @@ export class Acquisition {
       }
       this.#noteRefusal();
       if (link.knowsAsync === false) await this.#block(link);
-      else if (!mayWait || wait?.wasSent) await this.#backOff();
+      else await this.#awaitTurn();
       mayWait = true;
     }
   }
@@ -146,7 +144,7 @@ export class Acquisition {
       if (!this.#isRefused && leftMs < firstReplyMsMin) request.limitTo(leftMs);
       this.#noteRefusal();
     };
-    return { endMs: this.#endMs, insists: this.#isRefused, wasSent: false, onQueued };
+    return { endMs: this.#endMs, wasSent: false, onQueued };
   }
 
   #noteRefusal(): void {
@@ -176,19 +174,19 @@ export class Acquisition {
       };
       this.#nodes.request(words, { ...options, lane: 'blocking', trace: this.#lease.trace }).then(
         () => end(0),
-        () => end(this.#nextPauseMs()),
+        () => end(randomPauseMs()),
       );
     }
     await this.#sleep(Math.max(askAgainMs.min, Math.min(ttlMs / 3, askAgainMs.max)));
   }
 
-  #backOff(): Promise<void> {
-    return this.#sleep(this.#nextPauseMs());
-  }
-
-  #nextPauseMs(): number {
-    this.#failedWaitCount += 1;
-    return backoffMs(this.#failedWaitCount, 8);
+  /** The node has refused the wait, or ended it early. */
+  async #awaitTurn(): Promise<void> {
+    const { pollers } = this.#nodes;
+    const wake = (): void => this.#wake?.();
+    pollers.add(wake);
+    await this.#sleep(Number.POSITIVE_INFINITY);
+    pollers.delete(wake);
   }
 
   #sleep(ms: number): Promise<void> {

@@ -271,9 +271,10 @@ export class FencepostClient {
    * to a second to release what the server has granted to them.
    */
   async close(): Promise<void> {
+    const [sinceMs, reason] = [performance.now(), closedError()];
     for (const lock of this.#locks) lock.lose('closed');
-    for (const acquisition of this.#acquisitions) acquisition.cancel(closedError());
-    await this.#databases.close();
+    for (const acquisition of this.#acquisitions) acquisition.cancel(reason);
+    await this.#databases.close(sinceMs);
   }
 
   /** Keeps an election in the current database: in another one, it would elect a second leader. */
@@ -297,7 +298,7 @@ export class FencepostClient {
     this.#checkDatabase?.();
     const names = [...new Set(keyPositionsOf(words).map((at) => String(words[at])))];
     const isAtMostOnce = !isRepeatable(words);
-    const { reply } = await nodes.request(words, {
+    const { reply, link } = await nodes.request(words, {
       key: names[0] ?? String(words[1] ?? ''),
       limitMs: nodes.replyMsMax,
       lane: mayBlock(words) ? 'blocking' : 'main',
@@ -306,9 +307,8 @@ export class FencepostClient {
       abandonsCopies: isAtMostOnce,
       trace: isAtMostOnce ? new Trace() : undefined,
     });
-    // The connection for extensions has to log in too.
     const username = findLoginUser(words);
-    if (username !== undefined) nodes.login = { username, password: String(words.at(-1)) };
+    if (username !== undefined) nodes.noteLogin({ username, password: String(words.at(-1)) }, link);
     return reply;
   }
 
@@ -362,7 +362,7 @@ export class FencepostClient {
     acquisition.throwIfCancelled();
     if (answer.kind === 'refusal') return answer;
     lease.begin(answer);
-    if (answer.node) nodes.prepareExtensions(answer.node, () => this.#locks.size > 0);
+    if (answer.node) nodes.noteGrant(answer.node, () => this.#locks.size > 0);
     const onEnd = (lock: Lock) => this.#locks.delete(lock);
     const lock = new Lock({ lease, grant: answer, maxHoldMs, onEnd });
     this.#locks.add(lock);

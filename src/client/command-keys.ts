@@ -42,9 +42,13 @@ export function changesConnection(words: Words): boolean {
   return /^(multi|reset|monitor|kpoll|[ps]?subscribe)$/.test(nameOf(words));
 }
 
-/** Returns whether a command may keep its connection from running other commands. */
+/**
+ * Returns whether a command may block its connection, and can do with one of its own. A lock with
+ * `SESSION` can't: its connection must stay open, and get the caller's heartbeats.
+ */
 export function mayBlock(words: Words): boolean {
-  return blocking.has(nameOf(words)) || lockOptionsOf(words).includes('wait');
+  const waitsForLock = lockOptionsOf(words).includes('wait') && !isSessionLock(words);
+  return waitsForLock || blocking.has(nameOf(words));
 }
 
 /** Returns whether a command acquires a lock that ends with its connection. */

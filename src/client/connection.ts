@@ -155,6 +155,8 @@ export function encodeArgument(word: string | number): string | number | Buffer 
  * closing idle connections, so this class sets both on its socket.
  */
 export class Connection {
+  /** Returns whether the connection must stay open although it is idle. */
+  isNeeded = (): boolean => false;
   readonly #redis: Redis;
   readonly #address: string;
   readonly #connector: Connector;
@@ -173,7 +175,6 @@ export class Connection {
   #silentSinceMs = 0;
   #silentMsMax = silentMsMin;
   #isReferenced = true;
-  #closesIfIdle = true;
 
   /** @param address see `connect` */
   constructor(address: string, login: Login, tuning: Tuning = {}) {
@@ -205,8 +206,10 @@ export class Connection {
       const loginMs = performance.now() - this.#silentSinceMs;
       this.#silentMsMax = Math.min(Math.max(silentMsMin, 2 * loginMs), silentMsMax);
       this.#silentSinceMs = performance.now();
-      this.#redis.stream.setTimeout(idleMsMax, () => {
-        if (this.#pendingCount === 0 && this.#closesIfIdle) this.close();
+      const { stream } = this.#redis;
+      stream.setTimeout(idleMsMax).on('timeout', () => {
+        if (this.#pendingCount === 0 && !this.isNeeded()) this.close();
+        else stream.setTimeout(idleMsMax);
       });
     });
   }
@@ -255,11 +258,6 @@ export class Connection {
   unref(): this {
     this.#isReferenced = false;
     return this;
-  }
-
-  /** Keeps the connection open even while it is idle. */
-  keepOpen(): void {
-    this.#closesIfIdle = false;
   }
 
   /** Ends this side of the connection. The server still replies. */

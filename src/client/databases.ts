@@ -40,8 +40,8 @@ export class Databases {
     }
   }
 
-  async close(): Promise<void> {
-    await Promise.all([...this.#byNumber.values()].map((nodes) => nodes.close()));
+  async close(sinceMs: number): Promise<void> {
+    await Promise.all([...this.#byNumber.values()].map((nodes) => nodes.close(sinceMs)));
   }
 
   #nodesOf(database: number): Nodes {

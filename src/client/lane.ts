@@ -2,6 +2,7 @@ import type { Connection } from './connection.ts';
 import { isTemporary } from './failures.ts';
 import { Link } from './link.ts';
 import type { Copy, PendingRequest } from './pending-request.ts';
+import type { Pollers } from './pollers.ts';
 import { backoffMs } from './timers.ts';
 import type { Node } from './topology.ts';
 
@@ -19,6 +20,8 @@ export type LaneName = 'main' | 'chosen' | 'extensions' | 'blocking';
 export interface LaneHost {
   /** No pause between connection attempts is longer than this. */
   readonly pauseMsMax: number;
+  readonly pollers: Pollers;
+  holdsLocks(): boolean;
   connect(lane: Lane): Connection;
   avoid(node: Node): void;
   answer(copy: Copy, reply: unknown): void;
@@ -80,6 +83,11 @@ export class Lane {
     return this.#findLink() !== undefined;
   }
 
+  /** Operators take a lock whose connection has closed for abandoned, and its release needs one. */
+  get keepsIdleLinks(): boolean {
+    return this.name !== 'blocking' && this.host.holdsLocks();
+  }
+
   add(request: PendingRequest): void {
     request.lane?.remove(request);
     const link = this.#queue.size === 0 ? this.#findLink() : undefined;
@@ -120,7 +128,7 @@ export class Lane {
     // On a slow node, each new connection falls silent too, and would only add copies.
     const ageMs = nowMs - (links.at(-1)?.openedMs ?? Number.NEGATIVE_INFINITY);
     if (ageMs < patienceMsMax * (2 ** links.length - 2)) return;
-    if (links.length >= linkCountMax) return links.find(({ hasWrite }) => !hasWrite)?.close();
+    if (links.length >= linkCountMax) return links.find(({ isNeeded }) => !isNeeded)?.close();
     this.#open();
   }
 

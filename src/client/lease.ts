@@ -193,6 +193,7 @@ export class Lease implements Leftover {
         sinceMs,
         isBackground,
         lane: this.lane,
+        spareLane: 'extensions',
         names,
         owner: this.chosenOwner,
         isRelease: true,

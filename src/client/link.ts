@@ -24,11 +24,14 @@ export class Link {
   /** Whether the node knows the option `ASYNC`; undefined until a command has used it. */
   knowsAsync: boolean | undefined = undefined;
   #state: 'opening' | 'replying' | 'silent' | 'closed' = 'opening';
-  /** Set if it takes no new requests, and closes once it has answered its commands. */
   #isRetired = false;
   readonly #unanswered = new Set<Copy>();
   readonly #waits = new Map<number, Copy>();
   #lastWaitId = 0;
+  /** The first command with `ASYNC`. Later ones wait for its reply, because it may be repeated. */
+  #trial: Copy | undefined = undefined;
+  /** Whether a call has acquired a lock that ends with this connection. */
+  #hasSession = false;
   /** Any command ends the KPOLL before it, so only one at the end waits for results. */
   #lastPoll: object | undefined = undefined;
   #isFlushQueued = false;
@@ -37,6 +40,7 @@ export class Link {
   constructor(lane: Lane, connection: Connection) {
     this.lane = lane;
     this.connection = connection;
+    connection.isNeeded = () => this.#hasSession || lane.keepsIdleLinks;
     connection.open().then(
       () => {
         if (this.#state !== 'opening') return;
@@ -75,22 +79,25 @@ export class Link {
 
   /** The server would read no more. In the client, requests can still be cancelled. */
   get isFull(): boolean {
-    return this.#unanswered.size >= limits.shareCountMax;
+    return this.#unanswered.size >= limits.shareCountMax || this.#trial !== undefined;
   }
 
-  /** Whether closing it would make the outcome of a call unknown. */
-  get hasWrite(): boolean {
-    return [...this.#unanswered].some(({ request }) => request.options.isAtMostOnce);
+  /** Whether closing it would make the outcome of a call unknown, or end a call's lock. */
+  get isNeeded(): boolean {
+    return (
+      this.#hasSession || [...this.#unanswered].some(({ request }) => request.options.isAtMostOnce)
+    );
   }
 
   send(request: PendingRequest): void {
     // The node would count the caller twice, and only closing its connection ends the old wait.
-    for (const { link, waitId } of request.copies) if (waitId > 0) link.#isRetired = true;
+    for (const { link, waitId } of request.copies) if (waitId > 0) link.retire();
     const { wait, isRelease, isAtMostOnce } = request.options;
     const sentAtMs = performance.now();
     let { args } = request;
     let waitId = 0;
-    if (wait !== undefined && (this.knowsAsync ?? wait.insists)) {
+    const hasRoom = this.#waits.size < limits.asyncWaitCountMax;
+    if (wait !== undefined && this.knowsAsync !== false && hasRoom) {
       this.#lastWaitId += 1;
       waitId = this.#lastWaitId;
       wait.wasSent = true;
@@ -98,6 +105,7 @@ export class Link {
       args = [...args, 'WAIT', waitMs, 'ASYNC', waitId];
     }
     const copy = { request, link: this, sentAtMs, waitId, isQueued: false };
+    if (waitId > 0 && this.knowsAsync === undefined) this.#trial = copy;
     if (this.#unanswered.size === 0) this.#silentMs = 0;
     this.#unanswered.add(copy);
     request.addCopy(copy);
@@ -107,7 +115,7 @@ export class Link {
     );
     this.#lastPoll = undefined;
     if (this.#waits.size > 0) this.#flushSoon();
-    if (isAtMostOnce && isSessionLock(args)) this.connection.keepOpen();
+    this.#hasSession ||= isAtMostOnce === true && isSessionLock(args);
     if (isRelease && this.lane.name === 'blocking') {
       // Now the node either ends the wait and releases its lock, or it runs the release.
       this.#isRetired = true;
@@ -127,6 +135,14 @@ export class Link {
     this.lane.noteSilence(this.#copies.map(({ request }) => request));
   }
 
+  /** Takes no new requests, and closes once it has answered its commands. That ends its waits. */
+  retire(): void {
+    this.#isRetired = !this.#hasSession;
+    // A silent node may still grant its waits, so their releases must be able to follow them.
+    if (this.isOpening) this.close();
+    else if (!this.isSilent) this.#flushSoon();
+  }
+
   /** Commands that were already sent may still take effect. */
   close(reason = new Error('the client closed the connection')): void {
     this.connection.close(reason);
@@ -142,7 +158,7 @@ export class Link {
     if (!this.#unanswered.delete(copy)) return;
     this.#noteReply();
     this.lane.noteSuccess();
-    if (copy.waitId > 0) this.knowsAsync = true;
+    if (copy === this.#trial) this.#endTrial();
     if (copy.waitId === 0 || reply !== 'QUEUED') return this.#finish(copy, reply);
     copy.isQueued = true;
     this.#waits.set(copy.waitId, copy);
@@ -154,8 +170,16 @@ export class Link {
     if (!(failure instanceof ReplyError)) return this.#end(failure, !this.#isRetired);
     if (!this.#unanswered.delete(copy)) return;
     this.#noteReply();
-    if (copy.waitId > 0 && isUnknownOption(failure.message)) this.knowsAsync = false;
-    this.#fail(copy, failure);
+    if (copy === this.#trial) this.#endTrial();
+    if (copy.waitId === 0 || !isUnknownOption(failure.message)) return this.#fail(copy, failure);
+    this.knowsAsync = false;
+    copy.request.removeCopy(copy, 'refused');
+    if (!copy.request.isSettled) this.send(copy.request);
+  }
+
+  #endTrial(): void {
+    this.#trial = undefined;
+    this.knowsAsync = true;
   }
 
   #receiveResults(results: unknown): void {
@@ -166,6 +190,7 @@ export class Link {
       const copy = this.#waits.get(id);
       if (copy === undefined) continue;
       this.#waits.delete(id);
+      this.lane.host.pollers.wake(1);
       if (result instanceof Error) this.#fail(copy, failureOf(result));
       else this.#finish(copy, result);
     }
@@ -196,7 +221,7 @@ export class Link {
       this.lane.pump();
       this.#isFlushQueued = false;
       if (this.#state === 'closed') return;
-      if (this.#isRetired && this.#unanswered.size === 0) this.close();
+      if (this.#isRetired && this.#unanswered.size === 0 && !this.isSilent) this.close();
       else if (this.#waits.size > 0 && this.#lastPoll === undefined) this.#poll();
     });
   }

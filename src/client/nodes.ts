@@ -11,6 +11,7 @@ import {
   type RequestHost,
   type RequestOptions,
 } from './pending-request.ts';
+import { Pollers } from './pollers.ts';
 import type { Settings } from './settings.ts';
 import { backoffMs } from './timers.ts';
 import { type Node, Topology } from './topology.ts';
@@ -46,8 +47,7 @@ export class Nodes {
   readonly backlog = new Backlog(() => {
     for (const lane of this.#lanes) lane.cancelOpening();
   });
-  /** Replaces the login of the settings for later connections. */
-  login: Login = {};
+  readonly pollers = new Pollers();
   readonly #settings: Partial<Settings>;
   readonly #prefix: string;
   readonly #topology: Topology;
@@ -60,6 +60,9 @@ export class Nodes {
   readonly #paused = new Set<PendingRequest>();
   #ticker: NodeJS.Timeout | undefined;
   #tickedMs = 0;
+  /** Replaces the login of the settings. */
+  #login: Login = {};
+  #holdsLocks = (): boolean => false;
   #isPreparing = false;
   #state: 'open' | 'closing' | 'closed' = 'open';
   #closed: Promise<void> | undefined;
@@ -74,6 +77,8 @@ export class Nodes {
     this.#host = {
       configured: addresses,
       pauseMsMax: Math.max(this.replyMsMax / 4, tickMs),
+      pollers: this.pollers,
+      holdsLocks: () => this.#holdsLocks(),
       countNodes: () => this.#topology.size,
       connect: (lane) => this.#connect(lane),
       avoid: (node) => this.#topology.avoid(node),
@@ -104,43 +109,52 @@ export class Nodes {
     this.#requests.add(request);
     this.#ticker ??= this.#startTicks();
     const followed = options.isRelease ? this.#followCopies(request) : undefined;
-    const lane = followed?.lane ?? this.#choose(request);
+    const lane = followed?.lane ?? this.#joinOrChoose(request);
     if (this.#order.enter(request, lane)) this.#start(request, followed ? undefined : lane);
     return request.promise;
   }
 
   /** Opens the connection for extensions ahead of time, because a handshake can be slow. */
-  prepareExtensions(node: Node, isHeld: () => boolean): void {
+  noteGrant(node: Node, holdsLocks: () => boolean): void {
+    this.#holdsLocks = holdsLocks;
     if (this.#isPreparing || node.lanes.extensions?.isWorking) return;
     this.#isPreparing = true;
     const prepare = (): void => {
       this.#isPreparing = false;
       const lane = this.#laneOf(node, 'extensions');
-      if (isHeld() && !this.isClosed && !lane.isWorking) lane.connect();
+      if (holdsLocks() && !this.isClosed && !lane.isWorking) lane.connect();
     };
     setTimeout(prepare, prepareMs).unref();
+  }
+
+  /** Applies a login to all connections, after `link` has accepted it. */
+  noteLogin(login: Login, link: Link): void {
+    this.#login = login;
+    for (const { links } of this.#lanes)
+      for (const other of links) if (other !== link) other.retire();
   }
 
   get isClosed(): boolean {
     return this.#state !== 'open';
   }
 
-  /** Rejects all requests except releases, which get up to a second. */
-  close(): Promise<void> {
-    this.#closed ??= this.#close();
+  /** Rejects all requests except releases, which get up to a second from `sinceMs`. */
+  close(sinceMs = performance.now()): Promise<void> {
+    this.#closed ??= this.#close(sinceMs + closeMsMax);
     return this.#closed;
   }
 
-  async #close(): Promise<void> {
+  async #close(endMs: number): Promise<void> {
+    const reason = closedError();
     this.#state = 'closing';
     // The last one first, so that no request starts because an earlier one has ended.
     for (const request of [...this.#requests].reverse()) {
-      if (!request.options.isRelease) request.fail(closedError());
+      if (!request.options.isRelease) request.fail(reason);
     }
     this.backlog.close();
     if (this.#requests.size > 0) {
       await new Promise<void>((resolve) => {
-        const timer = setTimeout(resolve, closeMsMax);
+        const timer = setTimeout(resolve, Math.max(0, endMs - performance.now()));
         // One step of a release may lead to another.
         const check = (): void => {
           if (this.#requests.size > 0) return;
@@ -151,7 +165,7 @@ export class Nodes {
       });
     }
     this.#state = 'closed';
-    for (const request of [...this.#requests].reverse()) request.fail(closedError());
+    for (const request of [...this.#requests].reverse()) request.fail(reason);
     for (const lane of this.#lanes) for (const link of lane.links) link.close();
     clearInterval(this.#ticker);
   }
@@ -222,8 +236,21 @@ export class Nodes {
     if (lane !== request.lane) lane.add(request);
   }
 
-  #choose({ options, triedNodes }: PendingRequest): Lane {
-    const { key, first, isPinned, lane: name = 'main', spareLane } = options;
+  /**
+   * Each change of lane costs the requests for a name a round trip. Only chosen owners and calls
+   * that may write have to stay apart, so other requests join the lane that their name is using.
+   */
+  #joinOrChoose(request: PendingRequest): Lane {
+    const { names, isAtMostOnce } = request.options;
+    const channel = names?.[0] === undefined ? undefined : this.#order.findChannel(names[0]);
+    const mayJoin = request.laneName === 'main' && !isAtMostOnce;
+    if (mayJoin && channel instanceof Lane && channel.name === 'chosen')
+      request.laneName = 'chosen';
+    return this.#choose(request);
+  }
+
+  #choose({ options, triedNodes, laneName: name }: PendingRequest): Lane {
+    const { key, first, isPinned, spareLane } = options;
     const nowMs = performance.now();
     const node =
       first !== undefined && (isPinned || first.avoidUntilMs <= nowMs)
@@ -249,7 +276,7 @@ export class Nodes {
   }
 
   #connect({ node: { address } }: Lane): Connection {
-    const login = { ...this.#settings.loginOf?.(address), ...this.login };
+    const login = { ...this.#settings.loginOf?.(address), ...this.#login };
     const connectTimeout = Math.min(Math.max(connectMsDefault, this.replyMsMax), connectMsMax);
     // The timers of the requests keep the process alive.
     return new Connection(address, login, { connectTimeout }).unref();

@@ -39,6 +39,11 @@ export class Order {
     return request.heldCount === 0;
   }
 
+  /** Returns the lane of the last request for a name, unless that one has its place to itself. */
+  findChannel(name: string): object | undefined {
+    return this.#lines.get(name)?.last.channel;
+  }
+
   /** Lets later requests start, whatever becomes of this one. */
   leave(request: PendingRequest): void {
     const { places } = request;

@@ -59,8 +59,6 @@ export interface RequestOptions {
 /** Lets `KLOCK` or `KMLOCK` join the server's queue if the lock is taken. */
 export interface QueueWish {
   readonly endMs: number;
-  /** Whether to ask even a node that may not know `ASYNC`. */
-  readonly insists: boolean;
   /** Whether a link has asked. */
   wasSent: boolean;
   onQueued(request: PendingRequest): void;
@@ -103,6 +101,7 @@ export class PendingRequest {
   readonly promise: Promise<Answer>;
   readonly copies: Copy[] = [];
   isSettled = false;
+  laneName: LaneName;
   /** The lane in which it is queued. */
   lane: Lane | undefined = undefined;
   /** Its places in the `Order`, and how many of them hold it back. */
@@ -125,6 +124,7 @@ export class PendingRequest {
     this.words = words;
     this.args = args;
     this.options = options;
+    this.laneName = options.lane ?? 'main';
     this.#host = host;
     this.promise = new Promise((resolve, reject) => {
       this.#resolve = resolve;

@@ -35,11 +35,12 @@ function open(options: ClientOptions = { port: server.port }): FencepostClient {
   return client;
 }
 
-async function openProxy() {
+async function openProxy(delayMs = 0) {
   const listen = { host: '127.0.0.1', port: 0 };
   const options = { nodeId: 0, listen, target: server, prng: new Prng(1), identify: async () => 1 };
   const proxy = await LinkProxy.open(options);
   onTestFinished(() => proxy.close());
+  if (delayMs > 0) proxy.setSlowness({ delayMs, jitterMs: 0 });
   const pass = (inward: boolean, outward: boolean) =>
     proxy.setPassages(new Map([[1, { inward, outward }]]));
   return { port: proxy.port, pass };
@@ -125,6 +126,56 @@ test.for([undefined, 'chosen'])(
     }
   },
 );
+
+test('callers of a new client keep their order, whenever they arrive', async () => {
+  const first = await witness.acquire(key, { ttlMs });
+  const client = open({ port: (await openProxy(10)).port });
+  const turns: number[] = [];
+  const done = [];
+  for (let at = 0; at < 30; at += 1) {
+    done.push(client.using(key, { ttlMs, waitMs, shared: true }, () => void turns.push(at)));
+    await witness.call('SET', `${key}:pace`, at);
+    await witness.call('SET', `${key}:pace`, at);
+  }
+  await untilWaiting(30);
+  await first.release();
+  await Promise.all(done);
+  expect(turns).toEqual(turns.map((_, at) => at));
+});
+
+test('reads and both kinds of owners share round trips for one name', async () => {
+  // One round trip for each request would exceed the timeout.
+  const client = open({ port: (await openProxy(50)).port, timeoutMs: 20_000 });
+  const work = async (at: number) => {
+    const options = { ttlMs, shared: true, ...(at % 2 === 0 && { owner: `owner-${at}` }) };
+    return await Promise.all([client.call('EXISTS', key), client.acquire(key, options)]);
+  };
+  expect(await many(600, work)).toHaveLength(600);
+});
+
+test('a login by call applies to connections that are already open', async () => {
+  await witness.call('ACL', 'SETUSER', key, 'on', '>pw', '~*', '+@lock');
+  const client = open();
+  await client.using(key, { ttlMs, owner: 'me' }, () => undefined);
+  await client.call('AUTH', key, 'pw');
+  await client.acquire(key, { ttlMs, owner: 'me' });
+  expect((await witness.get(key))?.holders).toMatchObject([{ clientUser: key }]);
+});
+
+test("a call's lock with SESSION survives when another caller's wait moves", async () => {
+  const [silent, other] = [await openProxy(), await openProxy()];
+  const first = await witness.acquire(key, { ttlMs });
+  const client = open({ nodes: [{ port: silent.port }, { port: other.port }] });
+  await client.call('KLOCK', `${key}:session`, 'me', ttlMs, 'WAIT', 1, 'SESSION');
+  const waiting = client.acquire(key, { ttlMs, waitMs });
+  await untilWaiting(1);
+  silent.pass(false, false);
+  await untilWaiting(2);
+  silent.pass(true, true);
+  await first.release();
+  await (await waiting).release();
+  expect(await heldNames()).toEqual([`${key}:session`]);
+});
 
 test('a blocking call delays no other caller, not even one with its key', async () => {
   const client = open({ port: server.port, timeoutMs: waitMs });

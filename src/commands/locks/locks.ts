@@ -105,7 +105,7 @@ const klock: Command = {
     const options = parseOptions(args);
     if ('kind' in options) return options;
     if (owner === '') return NO_OWNER;
-    if (options.asyncAt > 0) return NO_ASYNC;
+    if (options.asyncAt > 0) return refuseAsync(context);
     if (options.isEphemeral) context.isEphemeral = true;
     if (options.isSession) {
       if (context.within !== 'nothing') return NO_SESSION;
@@ -284,7 +284,14 @@ const INVALID_LIMIT = ownError(
 
 const NO_SESSION = error("ERR KLOCK with SESSION can't be used in a script or transaction");
 
-/** The client's node removes the option from any other call. */
+/**
+ * The client's node removes the option from a plain call, unless it is of a release that doesn't
+ * know it. Its client must then get the same error as from a leader of that release.
+ */
+function refuseAsync({ within }: KeyContext): ErrorReply {
+  return within === 'nothing' ? SYNTAX_ERROR : NO_ASYNC;
+}
+
 const NO_ASYNC = error("ERR ASYNC can't be used in a script or transaction");
 
 const ASYNC_WITHOUT_WAIT = error('ERR ASYNC needs WAIT');
@@ -443,7 +450,7 @@ const kmlock: Command = {
     const { keyspace, db, meter } = context;
     const group = parseGroup(args);
     if ('kind' in group) return group;
-    if (group.asyncAt > 0) return NO_ASYNC;
+    if (group.asyncAt > 0) return refuseAsync(context);
     const { keys, owner, ttl } = group;
     const expiresAtMs = parseExpiry(context, ttl, { unit: MILLISECONDS, commandName: 'kmlock' });
     if (typeof expiresAtMs !== 'number') return expiresAtMs;
