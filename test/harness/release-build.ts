@@ -1,6 +1,7 @@
 import { execFile } from 'node:child_process';
 import { existsSync, readFileSync } from 'node:fs';
-import { mkdir, mkdtemp, rename, rm } from 'node:fs/promises';
+import { cp, mkdir, mkdtemp, rename, rm, symlink } from 'node:fs/promises';
+import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { promisify } from 'node:util';
 import { repositoryFolder } from './product.ts';
@@ -16,6 +17,7 @@ export const releases = {
   '19817d46': '19817d46ec5a88ad2af955a26078b0315e3d254e',
   c1d39984: 'c1d39984637ae29e804c8be13e79d085a2d001b7',
   '61daf2e3': '61daf2e38ca4d6c137f7fe05b353acc59331683d',
+  '79c9d585': '79c9d585d068112995444b543e52af6fdd08869a',
 } as const;
 
 export type Release = keyof typeof releases;
@@ -88,13 +90,23 @@ async function compile(release: Release, folder: string): Promise<void> {
   await run('git', ['archive', '-o', archive, releases[release], ...paths], { cwd: repository });
   await run('tar', ['-xf', archive], { cwd: folder });
   await rm(archive);
-  if (existsSync(join(folder, 'bin/build.js'))) {
-    await run(process.execPath, ['bin/build.js'], { cwd: folder });
-    return;
-  }
+  if (existsSync(join(folder, 'bin/build.js'))) return await bundle(folder);
   // The types of today's packages may differ from those that the release was checked with.
   const flags = ['-p', 'tsconfig.build.json', '--noCheck', '--declaration', 'false'];
   await run(join(repository, 'node_modules', '.bin', 'tsc'), flags, { cwd: folder });
+}
+
+/** Builds elsewhere, because 0.8.0 takes every source below `node_modules` for a package. */
+async function bundle(folder: string): Promise<void> {
+  const outside = await mkdtemp(join(tmpdir(), 'fencepost-release-'));
+  try {
+    await cp(folder, outside, { recursive: true });
+    await symlink(join(repositoryFolder(), 'node_modules'), join(outside, 'node_modules'));
+    await run(process.execPath, ['bin/build.js'], { cwd: outside });
+    await cp(join(outside, 'dist'), join(folder, 'dist'), { recursive: true });
+  } finally {
+    await rm(outside, { recursive: true, force: true });
+  }
 }
 
 /** Whether each dependency of a release is installed, in the major version that it asks for. */
