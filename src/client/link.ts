@@ -130,6 +130,10 @@ export class Link {
     this.#silentMs += elapsedMs;
     const pollMs = this.#unanswered.size === 0 ? limits.heldReplyMs : 0;
     if (this.#silentMs <= this.connection.silentMsMax + pollMs) return;
+    if (this.#copies.some(({ request }) => request.isSettled && request.options.isAtMostOnce)) {
+      this.lane.host.avoid(this.lane.node);
+      return this.close();
+    }
     // It stays open, because the node may still reply, and run the releases that follow.
     this.#state = 'silent';
     this.lane.noteSilence(this.#copies.map(({ request }) => request));
@@ -141,6 +145,15 @@ export class Link {
     // A silent node may still grant its waits, so their releases must be able to follow them.
     if (this.isOpening) this.close();
     else if (!this.isSilent) this.#flushSoon();
+  }
+
+  /**
+   * Closes, so that the node knows that a request is late. If a call has timed out on a busy node,
+   * that would fail the other callers too, so the link then closes only if it falls silent.
+   */
+  abandon({ options }: PendingRequest): void {
+    const isShared = this.#unanswered.size + this.#waits.size > 1;
+    if (!(options.isAtMostOnce && isShared && this.isReplying)) this.close();
   }
 
   /** Commands that were already sent may still take effect. */

@@ -189,7 +189,7 @@ export class PendingRequest {
     if (trace !== undefined) remove(trace.requests, this);
     if (abandonsCopies) {
       // A reply shows that its connection has run the earlier commands, and cancelled their waits.
-      for (const other of trace?.links ?? []) if (other !== link) other.close();
+      for (const other of trace?.links ?? []) if (other !== link) other.abandon(this);
     }
     this.#host.onSettled(this);
   }

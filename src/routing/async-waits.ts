@@ -139,7 +139,8 @@ export class AsyncWaits {
     } else if (call.waitMs === 0) wait.refusal = wait.result;
     else this.#index(wait);
     const mayJoin = this.#findRefusal(wait) === undefined;
-    wait.isBehind = mayJoin && call.isPlain && this.#trying.has(placeOf(work.db, call.keys[0] ?? ''));
+    wait.isBehind =
+      mayJoin && call.isPlain && this.#trying.has(placeOf(work.db, call.keys[0] ?? ''));
     if (mayJoin && !wait.isBehind && queue.mayRunAtOnce(this.#share)) this.#join(wait);
     else this.#try(wait);
     return answer;
