@@ -4,6 +4,8 @@ import { expect, onTestFinished, test } from 'vitest';
 import { FencepostClient } from '../../src/index.ts';
 import { addressOf } from '../../src/server/listener.ts';
 import { untilInTime } from '../harness/in-time.ts';
+import { LinkProxy } from '../harness/link-proxy.ts';
+import { Prng } from '../harness/prng.ts';
 
 const late =
   '-LATE the command was delayed, and its key has been written since; nothing was written\r\n';
@@ -13,7 +15,7 @@ const noReply = '';
  * Starts a node that gives the listed replies to the first commands of each name, and 1 to all
  * others. After `noReply`, that connection stays silent.
  */
-async function openScene(replies: Record<string, string[]>, timeoutMs = 30_000) {
+async function openScene(replies: Record<string, string[]>, timeoutMs = 30_000, delayMs = 0) {
   const received: { readonly name: string; readonly socket: Socket }[] = [];
   const server = createServer((socket) => {
     let isSilent = false;
@@ -29,9 +31,15 @@ async function openScene(replies: Record<string, string[]>, timeoutMs = 30_000) 
     });
   });
   await once(server.listen(0, '127.0.0.1'), 'listening');
-  const client = new FencepostClient({ port: addressOf(server).port, timeoutMs });
+  const target = { host: '127.0.0.1', port: addressOf(server).port };
+  const link = { nodeId: 0, listen: { ...target, port: 0 }, target, prng: new Prng(1) };
+  const proxy =
+    delayMs > 0 ? await LinkProxy.open({ ...link, identify: async () => 1 }) : undefined;
+  proxy?.setSlowness({ delayMs, jitterMs: 0 });
+  const client = new FencepostClient({ port: (proxy ?? target).port, timeoutMs });
   onTestFinished(async () => {
     await client.close();
+    await proxy?.close();
     server.close();
   });
   /** Returns the connection of each command with this name. */
@@ -73,6 +81,21 @@ test('call closes the connection of a write that has timed out', () =>
     await expect.poll(() => socketsOf('DEL')[0]?.readableEnded).toBe(true);
     return undefined;
   }));
+
+test.for([
+  ['stays open while it replies', ':1\r\n', 1],
+  ['closes once it is silent', noReply, 2],
+] as const)('after a call has timed out, a shared connection %s', async ([, reply, count]) => {
+  const { client, socketsOf } = await openScene({ DEL: [reply] }, 1, 100);
+  const options = { ttlMs, waitMs: 60_000 };
+  await client.acquire('first', options);
+  const deleted = client.call('DEL', 'other');
+  const acquired = client.acquire('job', options);
+  await expect(deleted).rejects.toThrow('the command may have run');
+  await acquired;
+  expect(new Set(socketsOf('KLOCK')).size).toBe(count);
+  await expect.poll(() => socketsOf('DEL')[0]?.destroyed).toBe(count === 2);
+});
 
 test.each(['KLOCK', 'KUNLOCK'])(
   'the release of a chosen owner closes a connection that still has its %s',

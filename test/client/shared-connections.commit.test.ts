@@ -177,20 +177,6 @@ test("a call's lock with SESSION survives when another caller's wait moves", asy
   expect(await heldNames()).toEqual([`${key}:session`]);
 });
 
-test("a call that times out on a slow node leaves the others' waits in place", async () => {
-  const first = await witness.acquire(key, { ttlMs });
-  const client = open({ port: server.port, timeoutMs: 1 });
-  const waiting = client.acquire(key, { ttlMs, waitMs });
-  await untilWaiting(1);
-  const [before] = await connections();
-  const calls = await many(2_000, () => client.call('INCR', `${key}:count`).catch(String));
-  expect(calls.join()).toContain('may have run');
-  expect(calls.join()).not.toContain('closed');
-  await first.release();
-  await waiting;
-  expect((await connections())[0]?.split(' ')[0]).toBe(before?.split(' ')[0]);
-});
-
 test('a blocking call delays no other caller, not even one with its key', async () => {
   const client = open({ port: server.port, timeoutMs: waitMs });
   const popped = client.call('BLPOP', key, 0);
