@@ -16,3 +16,4 @@ export type { Lock } from './client/lock.ts';
 export type { LockEvent } from './client/lock-channels.ts';
 export type { HolderInfo, LockInfo } from './client/lock-info.ts';
 export type { NodeOptions } from './client/settings.ts';
+export type { Handover, TakeOverOptions } from './client/terms.ts';

@@ -20,6 +20,8 @@ export interface AcquisitionOptions {
   readonly waitMs: number;
   /** Whether the caller needs the holder if the lock is taken. */
   readonly wantsHolder: boolean;
+  /** See `Terms`. */
+  readonly previousOwner: string | undefined;
 }
 
 /** The minimum time to wait for the first reply, because the client may have to connect. */
@@ -61,7 +63,10 @@ export class Acquisition {
   /** @throws the reason of `cancel`, or the errors of `Nodes.request` if no node ever replied */
   async run(): Promise<Confirmation | Refusal> {
     try {
-      const result = await this.#repeat();
+      const { previousOwner } = this.#options;
+      const result = await (previousOwner === undefined
+        ? this.#repeat()
+        : this.#takeOver(previousOwner));
       if (result.kind === 'refusal') this.#lease.giveUp(undefined);
       return result;
     } catch (failure) {
@@ -118,6 +123,11 @@ export class Acquisition {
       else await this.#awaitTurn();
       mayWait = true;
     }
+  }
+
+  async #takeOver(previousOwner: string): Promise<Confirmation | Refusal> {
+    const grant = await this.#lease.replace(previousOwner);
+    return grant ?? { kind: 'refusal', holder: undefined };
   }
 
   #ask(limitMs: number, wait: QueueWish | undefined): Promise<Answer> {

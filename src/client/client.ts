@@ -1,7 +1,5 @@
-import { randomUUID } from 'node:crypto';
 import { hostname } from 'node:os';
 import { findErrorKind } from '../base/error-kind.ts';
-import { ownerWithMinimumHold } from '../base/minimum-hold.ts';
 import { Acquisition, type Refusal } from './acquisition.ts';
 import {
   changesConnection,
@@ -26,58 +24,28 @@ import {
   badOption,
   readFlag,
   readFunction,
-  readMs,
   readOptions,
-  readPositive,
   readSignal,
   readText,
   readWhole,
 } from './option-values.ts';
+import { findValue } from './owners.ts';
 import { Trace } from './pending-request.ts';
 import { type ClientOptions, readSettings } from './settings.ts';
+import {
+  type AcquireOptions,
+  type Handover,
+  readTakeOver,
+  readTerms,
+  type TakeOverOptions,
+  type Terms,
+} from './terms.ts';
 import { onAbort, stayAlive } from './timers.ts';
 
-export type { ClientOptions };
-
-export interface AcquireOptions {
-  /**
-   * After a crash of this process, the lock becomes free within this time. Until the lock is
-   * released, the client extends it.
-   */
-  readonly ttlMs: number;
-  /**
-   * How long to wait while other owners hold the lock or, for at least a second, while no node
-   * replies. The default, 0, means that the lock must be free, and that a node must reply within
-   * the client's `timeoutMs`.
-   */
-  readonly waitMs?: number;
-  /** Cancels the call. It has no effect on a lock that was already acquired. */
-  readonly signal?: AbortSignal;
-  /** The longest time to hold the lock. After that, its signal aborts, and it expires. */
-  readonly maxHoldMs?: number;
-  /** Allows other clients that also set this option to hold the lock at the same time. */
-  readonly shared?: boolean;
-  /** How many clients may hold the lock at the same time. All of them must set the same limit. */
-  readonly limit?: number;
-  /**
-   * Identifies this lease. It must differ from that of all other leases, because two clients with
-   * the same owner would both get the lock. The default consists of the client's name and a UUID.
-   */
-  readonly owner?: Bytes;
-}
+export type { AcquireOptions, ClientOptions };
 
 /** The number of locks that the server examines at a time. */
 const listStep = 1_000;
-
-const acquireReaders = {
-  ttlMs: readPositive,
-  waitMs: readMs,
-  signal: readSignal,
-  maxHoldMs: readMs,
-  shared: readFlag,
-  limit: readPositive,
-  owner: readText,
-};
 
 /** A client for locks with fencing tokens. */
 export class FencepostClient {
@@ -85,6 +53,8 @@ export class FencepostClient {
   readonly #name: string;
   readonly #locks = new Set<Lock>();
   readonly #acquisitions = new Set<Acquisition>();
+  readonly #holdsLocks = (): boolean => this.#locks.size > 0;
+  readonly #forgetLock = (lock: Lock): void => void this.#locks.delete(lock);
   readonly #checkDatabase: (() => void) | undefined;
 
   /**
@@ -113,17 +83,31 @@ export class FencepostClient {
    * @throws FencepostError NO_REPLY if no node replied; ReplyError if the server returned an error
    */
   async acquire(name: Bytes | readonly Bytes[], options: AcquireOptions): Promise<Lock> {
-    return await this.#acquireOrThrow(this.#databases.selected, name, options);
+    const terms = readTerms(name, options, { clientName: this.#name });
+    return await this.#acquireOrThrow(this.#databases.selected, terms);
   }
 
-  /** @internal For `fencepost run`: the lock stays held for `holdMsMin`, even if it is released. */
+  /** @deprecated Use `acquire` with the option `minHoldMs`. */
   async acquireForAtLeast(name: string, options: AcquireOptions, holdMsMin: number): Promise<Lock> {
-    return await this.#acquireOrThrow(this.#databases.selected, name, options, holdMsMin);
+    const terms = readTerms(name, options, { clientName: this.#name, holdMsMin });
+    return await this.#acquireOrThrow(this.#databases.selected, terms);
   }
 
   /** Like `acquire`, but returns null instead of throwing a `LockTimeoutError`. */
   async tryAcquire(name: Bytes | readonly Bytes[], options: AcquireOptions): Promise<Lock | null> {
-    const result = await this.#acquire(this.#databases.selected, name, options, false);
+    const terms = readTerms(name, options, { clientName: this.#name });
+    const result = await this.#acquire(this.#databases.selected, terms, false);
+    return result instanceof Lock ? result : null;
+  }
+
+  /**
+   * Receives a lock from `Lock.handOver`, with a larger token. Only one call succeeds.
+   *
+   * @returns null if another call has taken the lock over, or if it has expired in transit
+   */
+  async takeOver(handover: Handover, options: TakeOverOptions): Promise<Lock | null> {
+    const terms = readTakeOver(handover, options, this.#name);
+    const result = await this.#acquire(this.#databases.selected, terms, false);
     return result instanceof Lock ? result : null;
   }
 
@@ -281,7 +265,8 @@ export class FencepostClient {
   #candidate(): Candidate {
     const nodes = this.#databases.selected;
     return {
-      acquire: (name, options) => this.#acquireOrThrow(nodes, name, options),
+      acquire: (name, options, value) =>
+        this.#acquireOrThrow(nodes, readTerms(name, options, { clientName: this.#name, value })),
       get: (name) => this.#get(nodes, name),
       get isClosed() {
         return nodes.isClosed;
@@ -291,7 +276,9 @@ export class FencepostClient {
 
   async #get(nodes: Nodes, name: Bytes): Promise<LockInfo | null> {
     this.#checkDatabase?.();
-    return await findLock(nodes, readText(name, 'name'));
+    const lock = await findLock(nodes, readText(name, 'name'));
+    const value = lock && findValue(lock.owner);
+    return lock !== null && typeof value === 'string' ? { ...lock, value } : lock;
   }
 
   async #call(nodes: Nodes, words: Words): Promise<unknown> {
@@ -312,62 +299,38 @@ export class FencepostClient {
     return reply;
   }
 
-  async #acquireOrThrow(
-    nodes: Nodes,
-    name: Bytes | readonly Bytes[],
-    options: AcquireOptions,
-    holdMsMin = 0,
-  ): Promise<Lock> {
-    const result = await this.#acquire(nodes, name, options, true, holdMsMin);
+  async #acquireOrThrow(nodes: Nodes, terms: Terms): Promise<Lock> {
+    const result = await this.#acquire(nodes, terms, true);
     if (result instanceof Lock) return result;
-    const names = readNames(name);
+    const { names } = terms.lease;
     const holder = result.holder ?? (await findBlocker(nodes, names));
-    throw new LockTimeoutError(names.join(), Number(options.waitMs ?? 0), holder);
+    throw new LockTimeoutError(names.join(), terms.waitMs, holder);
   }
 
-  async #acquire(
-    nodes: Nodes,
-    name: Bytes | readonly Bytes[],
-    options: AcquireOptions,
-    wantsHolder: boolean,
-    holdMsMin = 0,
-  ): Promise<Lock | Refusal> {
+  async #acquire(nodes: Nodes, terms: Terms, wantsHolder: boolean): Promise<Lock | Refusal> {
     this.#checkDatabase?.();
     const startMs = performance.now();
-    const given = readOptions(options, acquireReaders, 'acquire');
-    const { waitMs = 0, signal, maxHoldMs = Number.POSITIVE_INFINITY } = given;
-    const { shared, limit } = given;
-    const owner = given.owner ?? ownerWithMinimumHold(`${this.#name}:${randomUUID()}`, holdMsMin);
-    const ttlMs = readPositive(given.ttlMs, 'ttlMs');
-    const [first, ...others] = readNames(name);
-    const mode = [...(shared ? ['SHARED'] : []), ...(limit === undefined ? [] : ['LIMIT', limit])];
-    if (first === undefined) throw badOption('the list of names is empty');
-    if ([shared, limit, others.length].filter(Boolean).length > 1) {
-      throw badOption("shared, limit and several names can't be combined");
-    }
+    const { waitMs, signal, maxHoldMs, previousOwner } = terms;
     if (signal?.aborted) throw signal.reason;
-    const isOwnerChosen = given.owner !== undefined;
-    const names = [first, ...others] as const;
-    const lease = new Lease(nodes, { names, owner, isOwnerChosen, ttlMs, holdMsMin, mode });
-    const acquisition = new Acquisition(nodes, lease, { waitMs, wantsHolder });
+    const lease = new Lease(nodes, terms.lease);
+    const acquisition = new Acquisition(nodes, lease, { waitMs, wantsHolder, previousOwner });
     const stopListening = onAbort(signal, () => acquisition.cancel(signal?.reason));
     this.#acquisitions.add(acquisition);
-    let answer: Confirmation | Refusal;
+    let grant: Confirmation | Refusal;
     try {
-      answer = await acquisition.run();
+      grant = await acquisition.run();
     } finally {
       stopListening();
       this.#acquisitions.delete(acquisition);
     }
     acquisition.throwIfCancelled();
-    if (answer.kind === 'refusal') return answer;
-    lease.begin(answer);
-    if (answer.node) nodes.noteGrant(answer.node, () => this.#locks.size > 0);
-    const onEnd = (lock: Lock) => this.#locks.delete(lock);
-    const lock = new Lock({ lease, grant: answer, maxHoldMs, onEnd });
+    if (grant.kind === 'refusal') return grant;
+    lease.begin(grant);
+    if (grant.node) nodes.noteGrant(grant.node, this.#holdsLocks);
+    const lock = new Lock({ lease, grant, maxHoldMs, onEnd: this.#forgetLock });
     this.#locks.add(lock);
-    const durationMs = performance.now() - startMs;
-    publish('acquire', { name: first, owner, token: lock.token, durationMs });
+    const { name, owner, token } = lock;
+    publish('acquire', { name, owner, token, durationMs: performance.now() - startMs });
     return lock;
   }
 }
@@ -376,10 +339,4 @@ export class FencepostClient {
 function ignoreTimeLimit(failure: unknown): undefined {
   if (failure instanceof ReplyError && findErrorKind(failure.message) === 'time-limit') return;
   throw failure;
-}
-
-/** Returns the different names in a list, a set, or a single name. */
-function readNames(name: unknown): readonly string[] {
-  const names: readonly unknown[] = name instanceof Set ? [...name] : [name].flat();
-  return [...new Set(names.map((each) => readText(each, 'the name of a lock')))];
 }

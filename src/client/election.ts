@@ -1,8 +1,8 @@
-import type { FencepostClient } from './client.ts';
+import type { AcquireOptions, FencepostClient } from './client.ts';
 import { isTemporary } from './failures.ts';
 import type { Lock } from './lock.ts';
 import type { LockInfo } from './lock-info.ts';
-import { readFunction, readOptions, readPositive, readSignal } from './option-values.ts';
+import { readFunction, readOptions, readPositive, readSignal, readText } from './option-values.ts';
 import { onAbort, pause, randomPauseMs, stayAlive } from './timers.ts';
 
 export interface ElectionOptions {
@@ -18,6 +18,8 @@ export interface ElectionOptions {
   readonly signal?: AbortSignal;
   /** After a crash of the leader, there is no other leader for up to this time. */
   readonly ttlMs?: number;
+  /** Observers get it as `value` while this client leads, for example to learn its address. */
+  readonly value?: string;
 }
 
 const ttlMsDefault = 10_000;
@@ -27,9 +29,12 @@ const electionReaders = {
   onLost: readFunction,
   signal: readSignal,
   ttlMs: readPositive,
+  value: readText,
 };
 
-export type Candidate = Pick<FencepostClient, 'acquire' | 'get' | 'isClosed'>;
+export interface Candidate extends Pick<FencepostClient, 'get' | 'isClosed'> {
+  acquire(name: string, options: AcquireOptions, value: string | undefined): Promise<Lock>;
+}
 
 const observationMs = 1_000;
 
@@ -38,11 +43,12 @@ export async function elect(
   name: string,
   options: ElectionOptions,
 ): Promise<void> {
-  const { onLost, signal, ttlMs = ttlMsDefault } = readOptions(options, electionReaders, 'elect');
+  const given = readOptions(options, electionReaders, 'elect');
+  const { onLost, signal, value, ttlMs = ttlMsDefault } = given;
   const onElected = readFunction(options?.onElected, 'onElected');
   while (!signal?.aborted) {
     const lock = await client
-      .acquire(name, { ttlMs, waitMs: Number.POSITIVE_INFINITY, ...(signal && { signal }) })
+      .acquire(name, { ttlMs, waitMs: Number.POSITIVE_INFINITY, ...(signal && { signal }) }, value)
       .catch((failure: unknown) => {
         if (!signal?.aborted && !client.isClosed) throw failure;
       });

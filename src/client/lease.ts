@@ -5,6 +5,8 @@ import { isTemporary } from './failures.ts';
 import type { LaneName } from './lane.ts';
 import { lockInfoOf } from './lock-info.ts';
 import { closedError, type Nodes, replyMsDefault } from './nodes.ts';
+import { badOption } from './option-values.ts';
+import { generateOwner, ownerInTransit } from './owners.ts';
 import { type RequestOptions, Trace } from './pending-request.ts';
 import type { Node } from './topology.ts';
 
@@ -19,6 +21,7 @@ export interface LeaseOptions {
   readonly holdMsMin: number;
   /** `SHARED` or `LIMIT n`; empty for an exclusive lock. */
   readonly mode: readonly (string | number)[];
+  readonly clientName: string;
 }
 
 /** The reply to a command that acquired or extended the lease. */
@@ -110,6 +113,49 @@ export class Lease implements Leftover {
     if (Math.max(...answers.map(({ reply }) => Number(reply))) !== token) return undefined;
     this.#renewedMs = Math.min(...answers.map(({ sentAtMs }) => sentAtMs));
     return { kind: 'grant', token, sentAtMs: this.#renewedMs };
+  }
+
+  /**
+   * Begins this lease by replacing that of another owner, in one step.
+   *
+   * @returns undefined if that owner doesn't hold the lock
+   */
+  async replace(previousOwner: string): Promise<Confirmation | undefined> {
+    const { names, owner, ttlMs, isOwnerChosen } = this.options;
+    const [key] = names;
+    const { lane, trace } = this;
+    const sinceMs = performance.now();
+    const options = { key, limitMs: this.#nodes.replyMsMax, sinceMs, lane, names, trace };
+    const replacement = ['SET', key, owner, 'IFEQ', previousOwner, 'PX', ttlMs];
+    const set = await this.#nodes.request(replacement, {
+      ...options,
+      abandonsCopies: isOwnerChosen,
+    });
+    if (set.reply === null && !set.isRepeated) return undefined;
+    // This returns the token, and shows whether an earlier copy of the SET has succeeded.
+    while (!this.#isOver) {
+      const answer = await this.#nodes.request(['KEXTEND', key, owner, ttlMs], options);
+      const { reply: token, sentAtMs, link } = answer;
+      if (typeof token !== 'number') return undefined;
+      const grant = { kind: 'grant', token, sentAtMs, node: link.lane.node } as const;
+      if (this.trustedMs(grant) > 0) return grant;
+    }
+    return undefined;
+  }
+
+  /**
+   * Returns the lease that this one becomes for a handover. Its owner is new, so no late command of
+   * this lease affects it, and no receiver can take a later lease of a chosen owner.
+   *
+   * @throws FencepostError BAD_OPTION unless this is a plain lease of one exclusive lock
+   */
+  inTransit(ttlMs: number): Lease {
+    const { names, mode, holdMsMin, clientName } = this.options;
+    if (names.length > 1 || mode.length > 0 || holdMsMin > 0) {
+      throw badOption("handOver can't be combined with shared, limit, minHoldMs or several names");
+    }
+    const owner = ownerInTransit(generateOwner(clientName));
+    return new Lease(this.#nodes, { ...this.options, owner, ttlMs });
   }
 
   /**

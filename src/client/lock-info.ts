@@ -24,6 +24,8 @@ export interface LockInfo extends Pick<HolderInfo, 'owner' | 'token' | 'ttlMs'> 
   readonly holders: readonly HolderInfo[];
   /** Only set if `holders` omits some: after a failed acquisition, or in a busy server's list. */
   readonly holderCount?: number;
+  /** Only set by `get` and `observe`, if the leader of an election has published a value. */
+  readonly value?: string;
   /** Only set if the key is no lock. `data` is a list or the state of a rate limit. */
   readonly kind?: 'counter' | 'data';
 }

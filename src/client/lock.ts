@@ -2,6 +2,8 @@ import { LockLostError, type LossReason, ReplyError } from './errors.ts';
 import { isTemporary } from './failures.ts';
 import type { Confirmation, Lease } from './lease.ts';
 import { type LockEvent, publish } from './lock-channels.ts';
+import { readOptions, readPositive } from './option-values.ts';
+import type { Handover } from './terms.ts';
 import { randomPauseMs, timerMsMax } from './timers.ts';
 
 /** A lease is extended after this fraction of its time to live. */
@@ -37,6 +39,9 @@ export class Lock implements AsyncDisposable {
   /** Why the extensions since the last grant have failed. */
   #failure: unknown;
   #timer: NodeJS.Timeout | undefined;
+  /** The extension in flight, which never rejects. */
+  #extension: Promise<void> | undefined;
+  /** Set once the lock was released or handed over. Resolves with whether it was still held. */
   #released: Promise<boolean> | undefined;
 
   /** @internal Use `FencepostClient.acquire`. */
@@ -75,6 +80,26 @@ export class Lock implements AsyncDisposable {
     return this.#released;
   }
 
+  /**
+   * Passes the lock on to another process, which calls `FencepostClient.takeOver` with the result.
+   * From now on, this client neither extends nor releases the lock.
+   *
+   * @param options `ttlMs` is how long the lock stays held if no process takes it over
+   * @throws LockLostError if the lock was lost or released. After any other error, the client
+   *   releases the lock, except for FencepostError BAD_OPTION
+   */
+  async handOver(options: { readonly ttlMs: number }): Promise<Handover> {
+    const { ttlMs } = readOptions(options, { ttlMs: readPositive }, 'handOver');
+    const transit = this.#lease.inTransit(readPositive(ttlMs, 'ttlMs'));
+    this.signal.throwIfAborted();
+    if (this.#isOver) throw new LockLostError(this.name, 'closed');
+    const isTrusted = this.trustedMs > 0;
+    this.#released = this.#passOn(transit);
+    if (!(await this.#released))
+      throw new LockLostError(this.name, isTrusted ? 'forced' : 'expired');
+    return { name: this.name, owner: transit.options.owner };
+  }
+
   /** Releases the lock at the end of an `await using` block. Never rejects. */
   async [Symbol.asyncDispose](): Promise<void> {
     await this.release().catch(() => false);
@@ -100,6 +125,24 @@ export class Lock implements AsyncDisposable {
     return wasHeld ?? isTrusted;
   }
 
+  async #passOn(transit: Lease): Promise<boolean> {
+    this.#stop();
+    this.#publish('release', {});
+    // The doctor would take an extension that arrives after the handover for a late one.
+    if (this.#extension !== undefined) await this.#extension;
+    try {
+      const isHeld = (await transit.replace(this.owner)) !== undefined;
+      // A failed node may still have an acquisition of the old lease.
+      const { links, hasLostCopy } = this.#lease.trace;
+      if (links.length > 0 || hasLostCopy) this.#lease.giveUp(undefined);
+      return isHeld;
+    } catch (failure) {
+      this.#lease.giveUp(failure);
+      transit.giveUp(failure);
+      throw failure;
+    }
+  }
+
   #stop(): void {
     clearTimeout(this.#timer);
     this.#onEnd(this);
@@ -112,7 +155,12 @@ export class Lock implements AsyncDisposable {
   }
 
   #extendAfter(delayMs: number): void {
-    this.#timer = setTimeout(() => void this.#extend(), Math.min(delayMs, timerMsMax));
+    const extend = (): void => {
+      this.#extension = this.#extend().then(() => {
+        this.#extension = undefined;
+      });
+    };
+    this.#timer = setTimeout(extend, Math.min(delayMs, timerMsMax));
     // A program that forgets to release the lock still exits, and the lock expires.
     this.#timer.unref();
   }

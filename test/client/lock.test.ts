@@ -22,7 +22,11 @@ function hold() {
     return { sentAtMs: performance.now(), reply: await reply() };
   };
   const options = { owner: 'me', isOwnerChosen: false, ttlMs, holdMsMin: 0, mode: [] };
-  const lease = new Lease({ request } as unknown as Nodes, { ...options, names: ['k'] });
+  const lease = new Lease({ request } as unknown as Nodes, {
+    ...options,
+    names: ['k'],
+    clientName: '',
+  });
   const grant = { kind: 'grant', token, sentAtMs: performance.now() } as const;
   const lock = new Lock({ lease, grant, maxHoldMs: Infinity, onEnd: () => undefined });
   return { lock, sent, reply };

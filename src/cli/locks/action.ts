@@ -83,14 +83,12 @@ export async function acquire(
       ...(limit !== undefined && { limit }),
       ...(chosen !== undefined && { owner: chosen }),
       ...(signal && { signal }),
+      minHoldMs: options.holdAtLeast ?? 0,
     };
-    const holdMs = options.holdAtLeast ?? 0;
-    const lock = await client
-      .acquireForAtLeast(name, terms, holdMs)
-      .catch(async (failure: unknown) => {
-        if (!(failure instanceof LockTimeoutError && (await makeRoom?.(failure)))) throw failure;
-        return await client.acquireForAtLeast(name, { ...terms, waitMs: 0 }, holdMs);
-      });
+    const lock = await client.acquire(name, terms).catch(async (failure: unknown) => {
+      if (!(failure instanceof LockTimeoutError && (await makeRoom?.(failure)))) throw failure;
+      return await client.acquire(name, { ...terms, waitMs: 0 });
+    });
     const { token, owner } = lock;
     const text = quiet ? undefined : `${displayText(owner)} ${token}`;
     output?.print({ name, isAcquired: true, token, owner }, text);
