@@ -260,6 +260,13 @@ export class Connection {
     return this;
   }
 
+  /** Collects commands for a single write, until the returned function is called. */
+  holdWrites(): () => void {
+    const { stream } = this.#redis;
+    stream.cork();
+    return () => stream.uncork();
+  }
+
   /** Ends this side of the connection. The server still replies. */
   endOutput(): void {
     this.#redis.stream.end();
@@ -375,6 +382,8 @@ export class Connection {
 
   #close(failure: Error): void {
     this.#failure ??= failure;
+    // Commands that count as sent must not be dropped.
+    this.#redis.stream?.uncork();
     this.#redis.disconnect();
   }
 }

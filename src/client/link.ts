@@ -1,3 +1,4 @@
+import process from 'node:process';
 import timers from 'node:timers';
 import { isUnknownOption } from '../base/error-kind.ts';
 import { limits } from '../base/limits.ts';
@@ -10,8 +11,9 @@ import type { Copy, Outcome, PendingRequest } from './pending-request.ts';
 /** The server needs a finite time. A client that waits for longer than a day queues again. */
 export const queueMsMax = 86_400_000;
 
-/** An application's tests may replace the global one, and waits must still end then. */
+/** An application's tests may replace the global ones, and commands must still be sent then. */
 const { setImmediate } = timers;
+const { nextTick } = process;
 
 /**
  * One connection, with the commands that it hasn't answered and the waits that it has queued. It
@@ -35,6 +37,7 @@ export class Link {
   /** Any command ends the KPOLL before it, so only one at the end waits for results. */
   #lastPoll: object | undefined = undefined;
   #isFlushQueued = false;
+  #isBatching = false;
   #silentMs = 0;
 
   constructor(lane: Lane, connection: Connection) {
@@ -175,7 +178,6 @@ export class Link {
     if (copy.waitId === 0 || reply !== 'QUEUED') return this.#finish(copy, reply);
     copy.isQueued = true;
     this.#waits.set(copy.waitId, copy);
-    this.#flushSoon();
     if (!copy.request.isSettled) this.lane.host.noteQueued(copy.request);
   }
 
@@ -198,7 +200,6 @@ export class Link {
   #receiveResults(results: unknown): void {
     if (this.#state === 'closed') return;
     this.#noteReply();
-    this.#flushSoon();
     for (const [id, result] of Array.isArray(results) ? results : []) {
       const copy = this.#waits.get(id);
       if (copy === undefined) continue;
@@ -220,23 +221,42 @@ export class Link {
     this.lane.noteError(copy.request, failure, this);
   }
 
+  /**
+   * Replies cause most commands, and a write costs more than all else, so those of one read share
+   * one write. Other commands, such as the releases of a signal handler, are written at once.
+   */
   #noteReply(): void {
     this.#state = 'replying';
     this.#silentMs = 0;
-    if (this.lane.size > 0 || this.#isRetired) this.#flushSoon();
+    if (this.#isBatching) return;
+    this.#isBatching = true;
+    const write = this.connection.holdWrites();
+    // A caller may release its lock and then exit without awaiting that.
+    process.on('exit', write);
+    // This runs after all continuations of the replies.
+    nextTick(() => {
+      this.#flush();
+      this.#isBatching = false;
+      process.off('exit', write);
+      write();
+    });
   }
 
   /** Waits for the end of this turn of the event loop, so that its commands share one KPOLL. */
   #flushSoon(): void {
-    if (this.#isFlushQueued) return;
+    if (this.#isFlushQueued || this.#isBatching) return;
     this.#isFlushQueued = true;
     setImmediate(() => {
-      this.lane.pump();
       this.#isFlushQueued = false;
-      if (this.#state === 'closed') return;
-      if (this.#isRetired && this.#unanswered.size === 0 && !this.isSilent) this.close();
-      else if (this.#waits.size > 0 && this.#lastPoll === undefined) this.#poll();
+      this.#flush();
     });
+  }
+
+  #flush(): void {
+    this.lane.pump();
+    if (this.#state === 'closed') return;
+    if (this.#isRetired && this.#unanswered.size === 0 && !this.isSilent) this.close();
+    else if (this.#waits.size > 0 && this.#lastPoll === undefined) this.#poll();
   }
 
   #poll(): void {
