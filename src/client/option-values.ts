@@ -26,13 +26,15 @@ export function readOptions<Table extends Readers>(
   where: string,
 ): Values<Table> {
   const options = readObject(given ?? {}, `the options of ${where}`);
-  for (const [name, value] of Object.entries(options)) {
-    if (!Object.hasOwn(readers, name) && value !== undefined) warnAboutOption(name, where);
+  for (const name of Object.keys(options)) {
+    if (Object.hasOwn(readers, name)) continue;
+    if (Reflect.get(options, name) !== undefined) warnAboutOption(name, where);
   }
   const values: Record<string, unknown> = {};
-  for (const [name, read] of Object.entries(readers)) {
+  // This runs for every lock, and `Object.entries` is slow.
+  for (const name in readers) {
     const value: unknown = Reflect.get(options, name);
-    if (value !== undefined && value !== null) values[name] = read(value, name);
+    if (value !== undefined && value !== null) values[name] = readers[name]?.(value, name);
   }
   return values as Values<Table>;
 }
