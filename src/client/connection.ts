@@ -302,6 +302,31 @@ export class Connection {
     return decodeReply(await this.sendForBytes(words));
   }
 
+  /**
+   * Like `send` after `open`, with callbacks instead of its chain of promises. The caller decides
+   * whether the connection is silent.
+   */
+  submit(
+    words: Words,
+    onReply: (reply: unknown) => void,
+    onFailure: (failure: unknown) => void,
+  ): void {
+    const command = new Command(String(words[0]), words.slice(1).map(encodeArgument));
+    this.#pendingCount += 1;
+    this.#redis.sendCommand(command);
+    command.promise.then(
+      (reply: unknown) => {
+        this.#pendingCount -= 1;
+        this.#user = findLoginUser(words) ?? this.#user;
+        onReply(decodeReply(reply));
+      },
+      (error: unknown) => {
+        this.#pendingCount -= 1;
+        this.#waitFor(() => Promise.reject(error), words).catch(onFailure);
+      },
+    );
+  }
+
   /** Like `send`, but returns texts in the reply as buffers. */
   sendForBytes(words: Words): Promise<unknown> {
     const [command, ...args] = words;

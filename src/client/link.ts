@@ -112,7 +112,8 @@ export class Link {
     if (this.#unanswered.size === 0) this.#silentMs = 0;
     this.#unanswered.add(copy);
     request.addCopy(copy);
-    this.connection.send(args).then(
+    this.connection.submit(
+      args,
       (reply) => this.#receive(copy, reply),
       (failure) => this.#receiveFailure(copy, failure),
     );
@@ -260,9 +261,10 @@ export class Link {
   }
 
   #poll(): void {
-    const poll = this.connection.send(['KPOLL']);
+    const poll = ['KPOLL'];
     this.#lastPoll = poll;
-    poll.then(
+    this.connection.submit(
+      poll,
       (results) => {
         if (this.#lastPoll === poll) this.#lastPoll = undefined;
         this.#receiveResults(results);
