@@ -6,6 +6,7 @@ import { repositoryFolder } from '../harness/product.ts';
 import { runProgram } from '../harness/program.ts';
 import { findRedisVersion } from '../harness/requirements.ts';
 import { table } from '../harness/text-table.ts';
+import { measureClient } from './client.ts';
 import { runClusterParts, runFailoverPart } from './cluster-parts.ts';
 import { findEtcdVersion } from './cluster-target.ts';
 import { measureCollections } from './collections.ts';
@@ -16,7 +17,7 @@ import { measureDoctorMemory } from './doctor-memory.ts';
 import { measureLateHolders } from './late-holders.ts';
 import { LoadClient } from './load-client.ts';
 import { type BenchOptions, parseOptions, usage } from './options.ts';
-import { type Machine, type Saved, writePages, zooKeeperLines } from './pages.ts';
+import { clientLines, type Machine, type Saved, writePages, zooKeeperLines } from './pages.ts';
 import { measureRecovery, type RecoveryResult } from './recovery.ts';
 import { costTable, ratiosOf, recoveryTable, throughputTable, waitingTable } from './report.ts';
 import { measureStartTimes } from './start-times.ts';
@@ -63,6 +64,12 @@ async function run(options: BenchOptions): Promise<boolean> {
   try {
     if (options.parts === 'docs') return await runDocsPart(options, machine, folder);
     if (options.parts === 'zookeeper') return await runZooKeeperPart(options, machine, folder);
+    if (options.parts === 'client') {
+      const results = await measureClient(options, { folder, progress });
+      print(`\n${table(clientLines(results))}\n`);
+      await save({ client: results });
+      return Object.keys(results.rows).length === 5;
+    }
     if (options.parts === 'start') {
       print(`\n${table(await measureStartTimes(options, folder))}\n`);
       return true;

@@ -14,6 +14,9 @@ export interface BenchOptions {
   readonly leases: number;
   /** How often each worker of `--doctor` holds a lock; 0 skips the workers. */
   readonly holds: number;
+  /** How many locks an application of `--client` holds at once, and their time to live. */
+  readonly heldLocks: number;
+  readonly heldTtlMs: number;
   /** Where to write the results as JSON, if anywhere. */
   readonly jsonFile: string | undefined;
   /** If set, nothing is measured, and the results in these files go into the documentation. */
@@ -33,6 +36,7 @@ export interface BenchOptions {
     | 'start'
     | 'docs'
     | 'zookeeper'
+    | 'client'
     | 'targets';
   /** Whether the results go into the documentation. */
   readonly writesDocs: boolean;
@@ -69,6 +73,7 @@ export const usage = `npm run bench -- [options]
                        ${rowNames.join(',').replace(/.{60,}?,/g, `$&\n${' '.repeat(23)}`)}
   --zookeeper          compare only with ZooKeeper (--seconds 2 --warmup 100000);
                        with --docs, rewrite only the figures of that comparison
+  --client             compare only FencepostClient with node-redlock and bare sockets
   --recovery           run only the recovery measurement
   --start              measure only how long short commands and a server's start take;
                        with --compare, for both builds
@@ -105,6 +110,7 @@ const flags = {
   targets: { type: 'boolean', default: false },
   docs: { type: 'boolean', default: false },
   zookeeper: { type: 'boolean', default: false },
+  client: { type: 'boolean', default: false },
   report: { type: 'string' },
   rows: { type: 'string' },
   recovery: { type: 'boolean', default: false },
@@ -154,6 +160,8 @@ export function parseOptions(args: readonly string[]): BenchOptions {
     warmupCount: numberOf('warmup', values.warmup, fallback.warmupCount, 0),
     leases: numberOf('leases', values.leases, fallback.leases, 0),
     holds: numberOf('holds', values.holds, fallback.holds, 0),
+    heldLocks: fallback.heldLocks,
+    heldTtlMs: fallback.heldTtlMs,
     jsonFile: values.json,
     reportFiles: values.report?.split(','),
     recoveryOnly: values.recovery,
@@ -183,6 +191,7 @@ function partsOf(
 ): BenchOptions['parts'] {
   if (values.zookeeper) return 'zookeeper';
   if (values.docs) return 'docs';
+  if (values.client) return 'client';
   if (values.targets) return 'targets';
   if (values.failover) return 'failover';
   if (values.collections) return 'collections';
@@ -217,6 +226,8 @@ const full = {
   warmupCount: 30_000,
   leases: 1_000_000,
   holds: 40,
+  heldLocks: 20_000,
+  heldTtlMs: 10_000,
   kills: 30,
   idleSeconds: 20,
 };
@@ -230,6 +241,8 @@ const quick = {
   warmupCount: 1,
   leases: 10_000,
   holds: 2,
+  heldLocks: 100,
+  heldTtlMs: 3_000,
   kills: 1,
   idleSeconds: 1,
 };

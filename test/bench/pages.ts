@@ -3,6 +3,7 @@ import { join } from 'node:path';
 import { repositoryFolder } from '../harness/product.ts';
 import { median } from '../harness/statistics.ts';
 import { type Bar, drawChart } from './chart.ts';
+import { busyLock, type ClientResults, contendedJobs } from './client.ts';
 import type { CollectionResults } from './collections.ts';
 import type { FailoverResult } from './failover.ts';
 import type { BenchOptions } from './options.ts';
@@ -306,6 +307,39 @@ export function zooKeeperLines({ single, cluster }: ZooKeeperResults): Lines {
     }),
   ]);
   return [['servers', ...headings, 'ratio'], ...lines];
+}
+
+export function clientLines({ heldLocks, rows }: ClientResults): Lines {
+  const { callers, locks, ms } = contendedJobs;
+  const jobs = `${format(callers)} jobs of ${ms} ms on ${locks} locks, over TLS`;
+  const handovers = `handovers of one lock among ${busyLock.callers} callers`;
+  const redlock = 'node-redlock';
+  const shown = [
+    [rows.free, "the application's CPU time for a free lock", redlock, 'cpuMicros', ' µs'],
+    [rows.jobs, `time for ${jobs}`, redlock, 'elapsedMs', ' ms'],
+    [rows.held, `peak memory with ${format(heldLocks)} held locks`, redlock, 'residentMib', ' MiB'],
+    [rows.handovers, handovers, '`KLOCK … WAIT` on bare sockets', 'perSecond', '/s'],
+    [rows.cluster, 'free locks on three servers', `${redlock} on Redis`, 'perSecond', '/s'],
+  ] as const;
+  const lines = shown.map(([row, label, alternative, figure, unit]) => [
+    label,
+    alternative,
+    medianText(row?.samples, figure, unit),
+    medianText(row?.controls, figure, unit),
+    row === undefined ? '' : ratioText(ratiosByRound(row, figure)),
+  ]);
+  return [['figure', 'compared with', 'FencepostClient', 'the other', 'ratio'], ...lines];
+}
+
+function medianText(samples: readonly Sample[] | undefined, figure: Figure, unit = ''): string {
+  const value = findMedian(samples, figure);
+  return value === undefined ? 'not measured' : `${format(value)}${unit}`;
+}
+
+/** Returns the median and the range. */
+function ratioText(ratios: readonly number[]): string {
+  const range = `${Math.min(...ratios).toFixed(2)} to ${Math.max(...ratios).toFixed(2)}`;
+  return `${median(ratios).toFixed(2)} (${range})`;
 }
 
 function get(

@@ -32,7 +32,7 @@ export type EntrantName = 'Fencepost' | 'before' | 'Redis' | 'Valkey';
 /** One measurement. An operation is one pair, one command, one handover, or one recovered lease. */
 export interface Sample {
   readonly perSecond: number;
-  /** CPU time of all server processes per operation. */
+  /** CPU time per operation: of all server processes, or for `--client` of the application. */
   readonly cpuMicros: number;
   readonly p50Ms?: number;
   readonly p99Ms?: number;
@@ -44,7 +44,8 @@ export interface Sample {
   /** CPU time of all load processes per operation, and the CPU use of the busiest one in cores. */
   readonly loadMicros?: number;
   readonly loadCores?: number;
-  /** The mean resident memory of the server processes at the end of the measurement. */
+  readonly elapsedMs?: number;
+  /** The servers' mean resident memory after the measurement, or the application's peak. */
   readonly residentMib?: number;
 }
 export type Figure = keyof Sample;

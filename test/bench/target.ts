@@ -87,8 +87,18 @@ export async function getCpuMs(target: Target): Promise<number> {
 
 /** Returns the resident memory of the process, without collecting its garbage first. */
 export async function getResidentMib({ pid }: Target): Promise<number> {
-  const kib = /^VmRSS:\s+(\d+) kB$/m.exec(await readFile(`/proc/${pid}/status`, 'utf8'))?.[1];
-  if (kib === undefined) throw new Error(`cannot read the resident memory in /proc/${pid}`);
+  return await getStatusMib(pid, 'VmRSS');
+}
+
+/** Unlike `maxRSS` of `process.resourceUsage()`, this doesn't start at the parent's figure. */
+export async function getPeakResidentMib({ pid }: Pick<Target, 'pid'>): Promise<number> {
+  return await getStatusMib(pid, 'VmHWM');
+}
+
+async function getStatusMib(pid: number, field: string): Promise<number> {
+  const status = await readFile(`/proc/${pid}/status`, 'utf8');
+  const kib = new RegExp(`^${field}:\\s+(\\d+) kB$`, 'm').exec(status)?.[1];
+  if (kib === undefined) throw new Error(`cannot read ${field} in /proc/${pid}/status`);
   return Number(kib) / 1_024;
 }
 
