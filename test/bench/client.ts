@@ -11,6 +11,7 @@ import type { ApplicationLoad, ApplicationOptions } from './application.ts';
 import { measureInRotation } from './in-turns.ts';
 import type { BenchOptions } from './options.ts';
 import { startTarget } from './target.ts';
+import { busyLock } from './target-pairs.ts';
 import type { Sample } from './target-results.ts';
 import { warmUp } from './targets.ts';
 
@@ -18,7 +19,8 @@ import { warmUp } from './targets.ts';
 
 /** The samples of FencepostClient and of its alternative, one per round. */
 export type ClientRow = Readonly<Record<'samples' | 'controls', readonly Sample[]>>;
-export type ClientRowName = 'free' | 'jobs' | 'handovers' | 'cluster' | 'held';
+const clientRowNames = ['free', 'jobs', 'handovers', 'held', 'cluster'] as const;
+type ClientRowName = (typeof clientRowNames)[number];
 
 export interface ClientResults {
   readonly heldLocks: number;
@@ -34,7 +36,6 @@ interface Context {
 type Applications = readonly [ApplicationOptions, ApplicationOptions];
 
 export const contendedJobs = { kind: 'jobs', callers: 1_000, locks: 100, ms: 20 } as const;
-export const busyLock = { callers: 12, locks: 1 };
 const freeLocks = { callers: 50, locks: 50 };
 const ttlMs = 10_000;
 /** Each round of the held locks outlasts their time to live, and memory varies little. */
@@ -73,6 +74,10 @@ export async function measureClient(
   await add('cluster', () => compareClusters(root, options));
   await rm(root, { recursive: true, force: true });
   return { heldLocks, rows };
+}
+
+export function hasAllRows({ rows }: ClientResults): boolean {
+  return clientRowNames.every((name) => name in rows);
 }
 
 type Endpoint = Omit<ApplicationOptions, 'library'>;

@@ -1,4 +1,5 @@
 import { messageOf } from '../../src/base/errors.ts';
+import { type BusyJob, runBusyKlock, runBusyZooKeeper } from './busy-load.ts';
 import { type EtcdJob, runEtcd } from './etcd-load.ts';
 import { type FillJob, runFill } from './fill.ts';
 import { type HttpJob, runHttp } from './http-load.ts';
@@ -18,6 +19,7 @@ export type LoadRequest =
   | { readonly kind: 'load'; readonly job: LoadJob }
   | { readonly kind: 'quorum'; readonly job: QuorumJob }
   | { readonly kind: 'http'; readonly job: HttpJob }
+  | { readonly kind: 'busy-klock' | 'busy-zookeeper'; readonly job: BusyJob }
   | { readonly kind: 'etcd'; readonly job: EtcdJob }
   | { readonly kind: 'zookeeper'; readonly job: ZooKeeperJob };
 
@@ -52,6 +54,10 @@ async function measure(request: LoadRequest): Promise<LoadResult> {
       return await runQuorum(request.job);
     case 'http':
       return await runHttp(request.job);
+    case 'busy-klock':
+      return await runBusyKlock(request.job);
+    case 'busy-zookeeper':
+      return await runBusyZooKeeper(request.job);
     case 'etcd':
       return await runEtcd(request.job);
     case 'zookeeper':

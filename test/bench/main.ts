@@ -2,14 +2,14 @@ import { spawnSync } from 'node:child_process';
 import { mkdtemp, rm, writeFile } from 'node:fs/promises';
 import { cpus, tmpdir } from 'node:os';
 import { join } from 'node:path';
+import { messageOf } from '../../src/base/errors.ts';
 import { repositoryFolder } from '../harness/product.ts';
 import { runProgram } from '../harness/program.ts';
 import { findRedisVersion } from '../harness/requirements.ts';
 import { table } from '../harness/text-table.ts';
-import { measureClient } from './client.ts';
+import { hasAllRows, measureClient } from './client.ts';
 import { runClusterParts, runFailoverPart } from './cluster-parts.ts';
 import { findEtcdVersion } from './cluster-target.ts';
-import { measureCollections } from './collections.ts';
 import type { Row } from './contender.ts';
 import { measureCpuCost } from './cpu-cost.ts';
 import { measureDistance } from './distance.ts';
@@ -17,13 +17,18 @@ import { measureDoctorMemory } from './doctor-memory.ts';
 import { measureLateHolders } from './late-holders.ts';
 import { LoadClient } from './load-client.ts';
 import { type BenchOptions, parseOptions, usage } from './options.ts';
-import { clientLines, type Machine, type Saved, writePages, zooKeeperLines } from './pages.ts';
+import {
+  busyLockLines,
+  clientLines,
+  type Machine,
+  type Saved,
+  writePages,
+  zooKeeperLines,
+} from './pages.ts';
 import { measureRecovery, type RecoveryResult } from './recovery.ts';
-import { costTable, ratiosOf, recoveryTable, throughputTable, waitingTable } from './report.ts';
-import { measureStartTimes } from './start-times.ts';
+import { costTable, ratiosOf, recoveryTable, throughputTable } from './report.ts';
 import { findValkeyVersion, measureTargets } from './targets.ts';
 import { measureThroughput } from './throughput.ts';
-import { measureWaiting } from './waiting.ts';
 import { measureZooKeeper } from './zookeeper.ts';
 import { findZooKeeperProblem } from './zookeeper-target.ts';
 
@@ -63,17 +68,8 @@ async function run(options: BenchOptions): Promise<boolean> {
   };
   try {
     if (options.parts === 'docs') return await runDocsPart(options, machine, folder);
-    if (options.parts === 'zookeeper') return await runZooKeeperPart(options, machine, folder);
-    if (options.parts === 'client') {
-      const results = await measureClient(options, { folder, progress });
-      print(`\n${table(clientLines(results))}\n`);
-      await save({ client: results });
-      return Object.keys(results.rows).length === 5;
-    }
-    if (options.parts === 'start') {
-      print(`\n${table(await measureStartTimes(options, folder))}\n`);
-      return true;
-    }
+    if (options.parts === 'zookeeper') return await runZooKeeperPart(options, folder, save);
+    if (options.parts === 'client') return await runClientPart(options, folder, save);
     if (options.parts === 'targets') {
       const context = { folder, hasRedis, print };
       return await measureTargets(options, { ...context, save: (targets) => save({ targets }) });
@@ -87,17 +83,6 @@ async function run(options: BenchOptions): Promise<boolean> {
       const costOptions = { ...options, builds: options.compared, folder };
       const costs = await measureCpuCost(costOptions, client, progress);
       print(`\n${costTable(costs)}\n`);
-      return true;
-    }
-    if (options.parts === 'collections') {
-      const collections = await measureCollections(options, { folder, hasRedis });
-      print(`\n${table(collections.changes)}\n\n${table(collections.others)}\n`);
-      await save({ collections });
-      return true;
-    }
-    if (options.parts === 'waiting') {
-      const result = await measureWaiting(options, folder, progress);
-      print(`\n${waitingTable(result)}\n`);
       return true;
     }
     const single =
@@ -116,7 +101,9 @@ async function run(options: BenchOptions): Promise<boolean> {
   }
 }
 
-/** Saves the results after every step, so that `--report` can complete a run that has failed. */
+type Save = (results: Partial<Saved>) => Promise<void>;
+
+/** Saves after every step, and continues after a failure, so that `--report` can complete a run. */
 async function runDocsPart(
   options: BenchOptions,
   machine: Machine,
@@ -124,29 +111,45 @@ async function runDocsPart(
 ): Promise<boolean> {
   if (machine.redis === null) throw new Error('--docs needs redis-server');
   if (machine.etcd === null) throw new Error('--docs needs etcd');
+  const problem = findZooKeeperProblem();
+  if (problem !== undefined) throw new Error(`--docs needs ZooKeeper and Java: ${problem}`);
   const context = { folder, hasRedis: true, print, progress };
   const file = options.jsonFile ?? join(folder, 'results.json');
   let saved: Saved = { machine, options };
-  const save = async (results: Partial<Saved>): Promise<void> => {
+  const save: Save = async (results) => {
     saved = { ...saved, ...results };
     await writeFile(file, JSON.stringify(saved));
   };
-  const isComplete = await measureTargets(options, {
-    ...context,
-    save: (targets) => save({ targets }),
-  });
-  await save({ failover: await runFailoverPart(options, context) });
-  const short = { rounds: Math.min(options.rounds, 3), seconds: Math.min(options.seconds, 1) };
-  const collections = await measureCollections({ ...options, ...short }, context);
-  await save({ collections, collectionOptions: short });
+  const parts = {
+    client: () => runClientPart(options, folder, save),
+    targets: () => measureTargets(options, { ...context, save: (targets) => save({ targets }) }),
+    zookeeper: () => runZooKeeperPart(options, folder, save),
+    failover: async () => {
+      await save({ failover: await runFailoverPart(options, context) });
+      return true;
+    },
+  };
+  const failed: string[] = [];
+  for (const [name, runPart] of Object.entries(parts)) {
+    const isComplete = await runPart().catch((failure) => progress(messageOf(failure)));
+    if (!isComplete) failed.push(`--${name}`);
+  }
   await writePages([file]);
-  return isComplete;
+  if (failed.length > 0) progress(`incomplete: repeat ${failed.join(', ')}, and use --report`);
+  return failed.length === 0;
+}
+
+async function runClientPart(options: BenchOptions, folder: string, save: Save): Promise<boolean> {
+  const client = await measureClient(options, { folder, progress });
+  await save({ client });
+  print(`\n${table(clientLines(client))}\n`);
+  return hasAllRows(client);
 }
 
 async function runZooKeeperPart(
   options: BenchOptions,
-  machine: Machine,
   folder: string,
+  save: Save,
 ): Promise<boolean> {
   const problem = findZooKeeperProblem();
   if (problem !== undefined) {
@@ -154,10 +157,8 @@ async function runZooKeeperPart(
     return false;
   }
   const zookeeper = await measureZooKeeper(options, { folder, progress });
-  print(`\n${table(zooKeeperLines(zookeeper))}\n`);
-  const file = options.jsonFile ?? join(folder, 'results.json');
-  await writeFile(file, JSON.stringify({ machine, options, zookeeper } satisfies Saved));
-  if (options.writesDocs) await writePages([file]);
+  await save({ zookeeper });
+  print(`\n${table(zooKeeperLines(zookeeper))}\n\n${table(busyLockLines(zookeeper))}\n`);
   return true;
 }
 

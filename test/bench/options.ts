@@ -6,7 +6,7 @@ import { type RowName, rowNames } from './target-results.ts';
 export interface BenchOptions {
   /** The length of each measurement. Outside `--targets`, a warm-up takes a fifth of it. */
   readonly seconds: number;
-  /** The number of operations that warm up a server for `--targets` and `--zookeeper`. */
+  /** The number of operations that warm up a server for the parts of `--docs`. */
   readonly warmupCount: number;
   readonly connections: readonly number[];
   readonly rounds: number;
@@ -28,18 +28,13 @@ export interface BenchOptions {
     | 'both'
     | 'single'
     | 'cluster'
-    | 'waiting'
     | 'failover'
-    | 'collections'
     | 'distance'
     | 'doctor'
-    | 'start'
     | 'docs'
     | 'zookeeper'
     | 'client'
     | 'targets';
-  /** Whether the results go into the documentation. */
-  readonly writesDocs: boolean;
   /** The rows that `--targets` measures. */
   readonly rows: readonly RowName[];
   /** Number of leaders that are killed, and frozen, in the failover measurement. */
@@ -61,26 +56,21 @@ export const usage = `npm run bench -- [options]
   --seconds N          length of each measurement (3)
   --connections A,B,…  connections with one request in flight each (1,50,200)
   --rounds N           number of rounds; results are medians (5)
-  --warmup N           operations before each row of --targets (30000)
+  --warmup N           operations before each row of the parts of --docs (30000)
   --leases N           leases in the recovery measurement, 0 skips it (1000000)
   --json FILE          write all results to a file
-  --docs               measure --targets, --failover and --collections, and rewrite their
-                       figures in docs and in the README
+  --docs               measure --targets, --client, --zookeeper and --failover, and rewrite
+                       their figures in docs and in the README (--seconds 2 --kills 10)
   --report A,B,…       rewrite the chart and the tables in docs from these JSON files
   --targets            measure only the loads in which the server is the bottleneck;
                        with --compare OLD, also for that build
   --rows A,B,…         only these rows of --targets:
                        ${rowNames.join(',').replace(/.{60,}?,/g, `$&\n${' '.repeat(23)}`)}
-  --zookeeper          compare only with ZooKeeper (--seconds 2 --warmup 100000);
-                       with --docs, rewrite only the figures of that comparison
+  --zookeeper          compare only with ZooKeeper, and with etcd if it is installed
   --client             compare only FencepostClient with node-redlock and bare sockets
   --recovery           run only the recovery measurement
-  --start              measure only how long short commands and a server's start take;
-                       with --compare, for both builds
   --single             compare only single servers
   --cluster            measure only clusters of three: throughput, failover and idle cost
-  --waiting            measure only clients that wait for a lock
-  --collections        measure only the cost of changing collections of several sizes
   --distance           measure only locks in a cluster with one distant node, with and without
                        --preferred-leaders (Linux only)
   --doctor             measure only workers that release late, with and without the guard,
@@ -116,12 +106,9 @@ const flags = {
   recovery: { type: 'boolean', default: false },
   single: { type: 'boolean', default: false },
   cluster: { type: 'boolean', default: false },
-  waiting: { type: 'boolean', default: false },
   failover: { type: 'boolean', default: false },
-  collections: { type: 'boolean', default: false },
   distance: { type: 'boolean', default: false },
   doctor: { type: 'boolean', default: false },
-  start: { type: 'boolean', default: false },
   holds: { type: 'string' },
   forwarded: { type: 'boolean', default: false },
   kills: { type: 'string' },
@@ -141,8 +128,8 @@ export function parseOptions(args: readonly string[]): BenchOptions {
   if (values.forwarded && (compare === undefined || values.tls)) {
     throw new Error('--forwarded needs --compare, and excludes --tls');
   }
-  if (values.docs && (values.rows ?? values.compare) !== undefined) {
-    throw new Error('--docs excludes --rows and --compare');
+  if (values.docs && (values.zookeeper || (values.rows ?? values.compare) !== undefined)) {
+    throw new Error('--docs measures everything, and excludes --rows, --compare and --zookeeper');
   }
   if (values.zookeeper && (values.rows ?? compare) !== undefined) {
     throw new Error('--zookeeper excludes --rows, --compare, --tls and --clock-tokens');
@@ -166,7 +153,6 @@ export function parseOptions(args: readonly string[]): BenchOptions {
     reportFiles: values.report?.split(','),
     recoveryOnly: values.recovery,
     parts,
-    writesDocs: values.docs,
     rows: values.rows?.split(',').map(rowNameOf) ?? rowNames,
     kills,
     freezes: numberOf('freezes', values.freezes, kills, 0),
@@ -179,26 +165,23 @@ export function parseOptions(args: readonly string[]): BenchOptions {
 }
 
 function fallbackOf(
-  values: Readonly<Record<'quick' | 'forwarded' | 'zookeeper', boolean>>,
+  values: Readonly<Record<'quick' | 'forwarded' | 'docs' | 'zookeeper' | 'client', boolean>>,
 ): typeof full {
   if (values.quick) return quick;
-  if (values.zookeeper) return zookeeper;
+  if (values.docs || values.zookeeper || values.client) return docs;
   return values.forwarded ? forwarded : full;
 }
 
 function partsOf(
   values: Readonly<Record<Exclude<BenchOptions['parts'], 'both'> | 'recovery', boolean>>,
 ): BenchOptions['parts'] {
-  if (values.zookeeper) return 'zookeeper';
   if (values.docs) return 'docs';
+  if (values.zookeeper) return 'zookeeper';
   if (values.client) return 'client';
   if (values.targets) return 'targets';
   if (values.failover) return 'failover';
-  if (values.collections) return 'collections';
   if (values.distance) return 'distance';
   if (values.doctor) return 'doctor';
-  if (values.start) return 'start';
-  if (values.waiting) return 'waiting';
   if (values.single || values.recovery) return 'single';
   return values.cluster ? 'cluster' : 'both';
 }
@@ -232,8 +215,8 @@ const full = {
   idleSeconds: 20,
 };
 const forwarded = { ...full, seconds: 1.5, rounds: 8 };
-/** The JVM needs more calls than V8 before it has optimised a function. */
-const zookeeper = { ...full, seconds: 2, warmupCount: 100_000 };
+/** Keeps a run of `--docs` to about a quarter of an hour. */
+const docs = { ...full, seconds: 2, kills: 10 };
 const quick = {
   seconds: 0.3,
   connections: '1,50',

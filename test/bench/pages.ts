@@ -3,11 +3,11 @@ import { join } from 'node:path';
 import { repositoryFolder } from '../harness/product.ts';
 import { median } from '../harness/statistics.ts';
 import { type Bar, drawChart } from './chart.ts';
-import { busyLock, type ClientResults, contendedJobs } from './client.ts';
-import type { CollectionResults } from './collections.ts';
+import { type ClientResults, type ClientRow, contendedJobs } from './client.ts';
 import type { FailoverResult } from './failover.ts';
 import type { BenchOptions } from './options.ts';
 import { failoverLines } from './report.ts';
+import { busyLock, type Use } from './target-pairs.ts';
 import {
   type EntrantName,
   type Figure,
@@ -39,99 +39,100 @@ export interface Saved {
   readonly targets?: TargetResults;
   readonly failover?: readonly FailoverResult[];
   readonly zookeeper?: ZooKeeperResults;
-  readonly collections?: CollectionResults;
-  /** Replaces `options` for the collections, which `--docs` measures more briefly. */
-  readonly collectionOptions?: Pick<BenchOptions, 'rounds' | 'seconds'>;
+  readonly client?: ClientResults;
 }
 
 type Lines = readonly (readonly string[])[];
+
+const missing = 'not measured';
 
 /** Rewrites the chart and the figures. A row in a later file replaces that of an earlier one. */
 export async function writePages(files: readonly string[]): Promise<void> {
   const all: Saved[] = [];
   for (const file of files) {
     const saved: Saved = JSON.parse(await readFile(file, 'utf8'));
-    if ((saved.targets ?? saved.failover ?? saved.collections ?? saved.zookeeper) === undefined) {
-      throw new Error(
-        `${file} has no results of --targets, --failover, --collections or --zookeeper`,
-      );
+    if ((saved.targets ?? saved.client ?? saved.zookeeper ?? saved.failover) === undefined) {
+      throw new Error(`${file} has no results of --targets, --client, --zookeeper or --failover`);
     }
     all.push(saved);
   }
-  const docs = join(repositoryFolder(), 'docs');
-  const blocks: Record<string, string> = {};
-  let targets: TargetResults | undefined;
-  let failover: Saved['failover'];
-  let last: Saved | undefined;
-  for (const saved of all) {
-    if (saved.collections) blocks.collections = collectionBlock(saved, saved.collections);
-    if (saved.zookeeper) blocks.zookeeper = zooKeeperBlock(saved, saved.zookeeper);
-    if (saved.failover?.length) failover = saved.failover;
-    if (saved.targets === undefined) continue;
-    const leases = saved.targets.rows.start ? saved.targets.leases : (targets?.leases ?? 0);
-    targets = { leases, rows: { ...targets?.rows, ...saved.targets.rows } };
-    last = saved;
+  const saved = all.reduce(combine);
+  const blocks = blocksOf(saved);
+  for (const page of pages) {
+    const path = join(repositoryFolder(), page);
+    await writeFile(path, replaceBlocks(await readFile(path, 'utf8'), blocks));
   }
-  if (targets !== undefined && last !== undefined) {
-    blocks.machine = machineBlock(last, redisVersions(last.machine));
-    blocks.pairs = targetBlock(targets, singlePairRows);
-    blocks.clusterPairs = targetBlock(targets, clusterPairRows);
-    blocks.targets = targetBlock(targets, otherRows(targets));
-    blocks.nodes = nodeBlock(targets);
-    blocks.load = loadBlock(targets);
-    blocks.sizing = sizingBlock(targets);
-    await writeFile(join(docs, 'benchmark.svg'), drawChart(barsOf(targets)));
-  }
-  if (failover !== undefined) blocks.failover = markdown(failoverLines(failover));
-  for (const page of [join(docs, 'benchmark.md'), join(docs, 'operate', 'sizing.md')]) {
-    await writeFile(page, replaceBlocks(await readFile(page, 'utf8'), blocks));
-  }
-  const readme = join(repositoryFolder(), 'README.md');
-  const zookeeper = all.flatMap((saved) => saved.zookeeper ?? []).at(-1);
-  if (zookeeper !== undefined) {
-    await writeFile(readme, replaceZooKeeperHeadline(await readFile(readme, 'utf8'), zookeeper));
-  }
-  if (last === undefined || targets === undefined || failover === undefined) return;
-  const text = replaceRedisHeadline(await readFile(readme, 'utf8'), last.machine, targets);
-  await writeFile(readme, replaceLine(text, 'In a failover, ', failoverHeadline(failover)));
+  if (saved.targets === undefined) return;
+  const chart = drawChart(barsOf(saved.targets));
+  await writeFile(join(repositoryFolder(), 'docs', 'benchmark.svg'), chart);
 }
 
-/** Replaces the README's line that begins with `start`. */
-export function replaceLine(readme: string, start: string, line: string): string {
-  const old = readme.split('\n').find((each) => each.startsWith(start));
-  if (old === undefined) throw new Error(`the README has no line that starts with "${start}"`);
-  return readme.replace(old, line);
+export const pages = ['README.md', 'docs/benchmark.md', 'docs/operate/sizing.md'];
+
+/** Keeps the machine and the options of the earlier run, which the later one only completes. */
+function combine(earlier: Saved, later: Saved): Saved {
+  const { targets, client, zookeeper, failover } = later;
+  return {
+    ...earlier,
+    ...(targets && { targets: { rows: { ...earlier.targets?.rows, ...targets.rows } } }),
+    ...(client && { client: { ...client, rows: { ...earlier.client?.rows, ...client.rows } } }),
+    ...(zookeeper && { zookeeper }),
+    ...(failover && { failover }),
+  };
 }
 
-/** Replaces the figures in a row of the README's table "Speed". */
-function replaceRow(readme: string, label: string, cells: readonly string[]): string {
-  return replaceLine(readme, `| ${label} |`, `| ${[label, ...cells].join(' | ')} |`);
+/** Returns the text of each block for which there are results. */
+export function blocksOf(saved: Saved): Readonly<Record<string, string>> {
+  const { targets, client, zookeeper, failover = [] } = saved;
+  return {
+    machine: machineBlock(saved),
+    ...(client && { client: markdown(clientLines(client), 2) }),
+    ...(targets && {
+      pairs: targetBlock(targets, singlePairRows),
+      clusterPairs: targetBlock(targets, clusterPairRows),
+      targets: targetBlock(targets, otherRows),
+      nodes: nodeBlock(targets),
+      sizing: sizingBlock(targets),
+    }),
+    ...(zookeeper && {
+      zookeeper: markdown(zooKeeperLines(zookeeper), 2),
+      busyLock: markdown(busyLockLines(zookeeper), 2),
+    }),
+    ...(targets && zookeeper && { speed: speedBlock(saved.machine, targets, zookeeper) }),
+    ...(failover.length > 0 && {
+      failover: markdown(failoverLines(failover)),
+      failoverHeadline: failoverHeadline(failover),
+    }),
+  };
 }
 
-export function replaceRedisHeadline(
-  readme: string,
-  { cores, node }: Pick<Machine, 'cores' | 'node'>,
-  results: TargetResults,
+/** Returns the README's table. */
+function speedBlock(
+  { cores, node }: Machine,
+  { rows }: TargetResults,
+  { comparisons }: ZooKeeperResults,
 ): string {
-  const rates = (name: RowName): string =>
-    (['Fencepost', 'Redis'] as const)
-      .map((entrant) => format(get(results, name, 'perSecond', entrant)))
-      .join(' vs. ');
-  const start = 'Locks that 50 clients acquire and release per second';
-  const machine = `${cores} shared cores with Node.js ${Number.parseInt(node.slice(1), 10)}`;
-  const text = replaceLine(readme, start, `${start}, on ${machine}:`);
-  return replaceRow(text, 'Redis that syncs every write', [
-    rates('release'),
-    `${rates('cluster')} with Redlock`,
+  const rates = (...both: readonly (readonly Sample[] | undefined)[]): string =>
+    both.includes(undefined)
+      ? missing
+      : both.map((samples) => medianText(samples, 'perSecond')).join(' vs. ');
+  const redis = [rows.release, rows.leader, rows.cluster].map((row) =>
+    rates(row?.Fencepost, row?.Redis),
+  );
+  const free = comparisons.filter(({ use }) => use !== 'busy');
+  const others = ['ZooKeeper', 'etcd'].map((name) => [
+    name,
+    ...free.map(({ servers }) =>
+      rates(servers[0]?.samples, servers.find((each) => each.name === name)?.samples),
+    ),
   ]);
-}
-
-export function replaceZooKeeperHeadline(readme: string, results: ZooKeeperResults): string {
-  const rates = ({ fencepost, zookeepers }: Comparison): string =>
-    [fencepost, zookeepers[0]?.samples]
-      .map((samples) => format(findMedian(samples, 'perSecond') ?? Number.NaN))
-      .join(' vs. ');
-  return replaceRow(readme, 'ZooKeeper', [results.single, results.cluster].map(rates));
+  const layouts = ['one node', 'three nodes, clients on the leader', 'clients on all three'];
+  const machine = `${cores} shared cores with Node.js ${Number.parseInt(node.slice(1), 10)}`;
+  const lines = [['Redis that syncs every write; Redlock on three', ...redis], ...others];
+  return (
+    `Locks that 50 clients acquire and release per second, on ${machine}:\n\n` +
+    markdown([['Fencepost vs.', ...layouts], ...lines])
+  );
 }
 
 /** Replaces the text between `<!-- generated: NAME -->` and `<!-- end -->`. */
@@ -153,49 +154,41 @@ const singlePairRows: readonly ComparedRow[] = [
 ];
 
 const clusterPairRows: readonly ComparedRow[] = [
-  ['cluster', '3 servers: SET NX, one address', 'perSecond'],
-  ['address', '3 servers: node-redlock, one address', 'perSecond'],
+  ['leader', '3 servers: SET NX, leader', 'perSecond'],
+  ['cluster', '3 servers: SET NX, any node', 'perSecond'],
+  ['redlock-leader', '3 servers: node-redlock, leader', 'perSecond'],
+  ['address', '3 servers: node-redlock, any node', 'perSecond'],
   ['databases', '3 servers: node-redlock, databases', 'perSecond'],
   ['list', '3 servers: node-redlock, list', 'perSecond'],
-  ['cluster-http', '3 servers: HTTP, one address', 'perSecond'],
 ];
 
-function otherRows({ leases }: TargetResults): readonly ComparedRow[] {
-  const { ordinary, peak } = renewalsPerSecond;
-  return [
-    ['set', 'SET NX PX', 'perSecond'],
-    ['pipelined', 'SET NX PX, pipelined', 'perSecond'],
-    ['script', 'lock script, pipelined', 'perSecond'],
-    ['handovers', 'handovers', 'perSecond'],
-    ['set', 'SET NX PX, p99 latency', 'p99Ms'],
-    ['ordinary-renewals', `${format(ordinary)} renewals/s, p99 latency`, 'p99Ms'],
-    ['renewals', `${format(peak)} renewals/s, p99 latency`, 'p99Ms'],
-    ['start', `start with ${format(leases)} leases, CPU time`, 'cpuMicros'],
-  ];
+const otherRows: readonly ComparedRow[] = [
+  ['pipelined', 'SET NX PX, pipelined', 'perSecond'],
+  ['ordinary-renewals', `${format(renewalsPerSecond.ordinary)} renewals/s, p99 latency`, 'p99Ms'],
+  ['renewals', `${format(renewalsPerSecond.peak)} renewals/s, p99 latency`, 'p99Ms'],
+];
+
+function barsOf({ rows }: TargetResults): readonly Bar[] {
+  return [...singlePairRows, ...clusterPairRows, ...otherRows].flatMap(([name, label, figure]) => {
+    const ratio = findRatio(rows[name] ?? {}, 'Fencepost', figure);
+    return ratio === undefined ? [] : [{ label, ratio, isHigherBetter: figure === 'perSecond' }];
+  });
 }
 
-function barsOf(results: TargetResults): readonly Bar[] {
-  return [...singlePairRows, ...clusterPairRows, ...otherRows(results)].map(
-    ([name, label, figure]) => ({
-      label,
-      ratio: getRatio(results, name, figure),
-      isHigherBetter: figure === 'perSecond',
-    }),
-  );
-}
-
-function machineBlock({ machine, options }: Saved, versions: string): string {
-  const { commit, cores, cpu, node } = machine;
+function machineBlock({ machine, options, zookeeper }: Saved): string {
+  const { commit, cores, cpu, node, redis, valkey, etcd } = machine;
   const { rounds, seconds, warmupCount } = options;
   const flags = `--rounds ${rounds} --seconds ${seconds} --warmup ${warmupCount}`;
+  const versions = [
+    redis && `Redis ${redis}`,
+    valkey && `Valkey ${valkey}`,
+    etcd && `etcd ${etcd}`,
+    zookeeper?.versions,
+  ].filter(Boolean);
   return (
     `Measured on commit ${commit} with \`${flags}\`: ` +
-    `${cores} cores (${cpu.trim()}), Node.js ${node.slice(1)},\n${versions}.`
+    `${cores} cores (${cpu.trim()}), Node.js ${node.slice(1)},\n${versions.join(', ')}.`
   );
-}
-
-function redisVersions({ redis, valkey }: Machine): string {
-  return `Redis ${redis}${valkey ? `, Valkey ${valkey}` : ''}`;
 }
 
 export function failoverHeadline(results: readonly FailoverResult[]): string {
@@ -215,98 +208,84 @@ export function failoverHeadline(results: readonly FailoverResult[]): string {
 }
 
 function targetBlock(results: TargetResults, rows: readonly ComparedRow[]): string {
-  const others: EntrantName[] = results.rows.set?.Valkey ? ['Redis', 'Valkey'] : ['Redis'];
+  const others: EntrantName[] = results.rows.release?.Valkey ? ['Redis', 'Valkey'] : ['Redis'];
   const names: readonly EntrantName[] = ['Fencepost', ...others];
   const lines = rows.map(([name, label, figure]) => {
-    const text = (entrant: EntrantName): string => {
-      const value = get(results, name, figure, entrant);
-      if (figure === 'perSecond') return `${format(value)}/s`;
-      return figure === 'p99Ms'
-        ? `${format(value)} ms`
-        : `${format((value * results.leases) / 1e6)} s`;
-    };
-    const isRepeated = name === 'set' && figure === 'p99Ms';
+    const row = results.rows[name] ?? {};
     return [
       label,
-      `${results.rows[name]?.Fencepost?.length}`,
-      ...names.map(text),
-      getRatio(results, name, figure).toFixed(2),
-      ...names.map((each) => (isRepeated ? '' : format(get(results, name, 'cpuMicros', each)))),
+      ...names.map((each) => medianText(row[each], figure, figure === 'p99Ms' ? ' ms' : '/s')),
+      ratioText({ samples: row.Fencepost ?? [], controls: row.Redis ?? [] }, figure),
+      ...names.map((each) => medianText(row[each], 'cpuMicros')),
     ];
   });
   const cpu = names.map((name) => `CPU µs, ${name}`);
-  return markdown([['load', 'rounds', ...names, 'ratio to Redis', ...cpu], ...lines]);
+  return markdown([['load', ...names, 'ratio to Redis', ...cpu], ...lines]);
 }
 
-function nodeBlock(results: TargetResults): string {
-  const figures = ['perSecond', 'leaderMicros', 'followerMicros', 'forwarderMicros'] as const;
-  const placements = [
-    ['cluster', 'all nodes'],
-    ['leader', 'the leader'],
-    ['follower', 'one follower'],
+function nodeBlock({ rows }: TargetResults): string {
+  const shown = [
+    ['Fencepost, clients on the leader', rows.leader?.Fencepost],
+    ['Fencepost, clients on all nodes', rows.cluster?.Fencepost],
+    ['Redlock on Redis', rows.cluster?.Redis],
   ] as const;
-  const lines = placements.map(([name, label]) => {
-    const samples = results.rows[name]?.Fencepost;
-    const values = figures.map((figure) => findMedian(samples, figure));
-    return [label, `${samples?.length}`, ...values.map((each) => (each ? format(each) : ''))];
-  });
-  const roles = ['leader', 'follower without clients', 'follower that forwards'];
-  const header = ['clients on', 'rounds', 'pairs/s', ...roles.map((role) => `${role}, µs`)];
-  return markdown([header, ...lines]);
-}
-
-function loadBlock(results: TargetResults): string {
-  const lines = (['Fencepost', 'Redis'] as const).map((name) => [
-    name === 'Redis' ? 'Redlock' : name,
-    `${Math.round(100 * get(results, 'cluster', 'loadCores', name))} % of a core`,
-    format(get(results, 'cluster', 'loadMicros', name)),
+  const figures = ['leaderMicros', 'followerMicros', 'loadMicros', 'loadCores'] as const;
+  const lines = shown.map(([label, samples]) => [
+    label,
+    ...figures.map((each) => medianText(samples, each).replace(missing, '')),
   ]);
-  return markdown([['clients of', 'busiest load process', 'CPU µs of the load'], ...lines]);
+  const headings = ['leader, µs', 'each follower, µs', 'load, µs', 'busiest load process, cores'];
+  return markdown([['servers', ...headings], ...lines]);
 }
 
 /** Gives half of each measured rate, rounded down to one digit. */
-function sizingBlock(results: TargetResults): string {
+function sizingBlock({ rows }: TargetResults): string {
   const layouts = [
-    ['set', 'one node'],
+    ['release', 'one node'],
     ['leader', 'three nodes, clients on the leader'],
     ['cluster', 'three nodes, clients on all nodes'],
     ['list', 'three nodes, a Redlock list'],
   ] as const;
   const lines = layouts.map(([name, label]) => {
-    const commandsPerOperation = name === 'set' ? 1 : 2;
-    const half = (commandsPerOperation * get(results, name, 'perSecond')) / 2;
+    // A pair has two commands, so the rate of pairs is half the rate of commands.
+    const half = findMedian(rows[name]?.Fencepost, 'perSecond');
+    if (half === undefined) return [label, missing];
     const unit = 10 ** Math.floor(Math.log10(half));
     return [label, format(Math.floor(half / unit) * unit)];
   });
   return markdown([['layout', 'commands per second to plan with'], ...lines]);
 }
 
-function collectionBlock(saved: Saved, results: CollectionResults): string {
-  const options = saved.collectionOptions ?? saved.options;
-  const flags = `--collections --rounds ${options.rounds} --seconds ${options.seconds}`;
-  const source = `\`npm run bench -- ${flags}\`, on commit ${saved.machine.commit}.`;
-  return [source, markdown(results.changes), markdown(results.others)].join('\n\n');
-}
-
-function zooKeeperBlock(saved: Saved, results: ZooKeeperResults): string {
-  return `${machineBlock(saved, results.versions)}\n\n${markdown(zooKeeperLines(results))}`;
-}
-
-export function zooKeeperLines({ single, cluster }: ZooKeeperResults): Lines {
+export function zooKeeperLines({ comparisons }: ZooKeeperResults): Lines {
   const figures = ['perSecond', 'p99Ms', 'cpuMicros', 'loadMicros', 'residentMib'] as const;
   const headings = ['pairs/s', 'p99 ms', 'CPU µs', 'CPU µs of the load', 'MiB per node'];
-  const cellsOf = (samples: readonly Sample[]) =>
-    figures.map((figure) => format(findMedian(samples, figure) ?? Number.NaN));
-  const lines = [single, cluster].flatMap(({ nodeCount, fencepost, zookeepers }) => [
-    [`${nodeCount} × Fencepost`, ...cellsOf(fencepost), ''],
-    ...zookeepers.map(({ heapMibMax, samples }) => {
-      const ratios = ratiosByRound({ samples: fencepost, controls: samples }, 'perSecond');
-      const range = `${Math.min(...ratios).toFixed(2)} to ${Math.max(...ratios).toFixed(2)}`;
-      const name = `${nodeCount} × ZooKeeper, -Xmx${heapMibMax}m`;
-      return [name, ...cellsOf(samples), `${median(ratios).toFixed(2)} (${range})`];
-    }),
-  ]);
-  return [['servers', ...headings, 'ratio'], ...lines];
+  const free = comparisons.filter(({ use }) => use !== 'busy');
+  return [['servers', 'clients on', ...headings, 'ratio'], ...comparisonLines(free, figures)];
+}
+
+export function busyLockLines({ comparisons }: ZooKeeperResults): Lines {
+  const figures = ['perSecond', 'cpuMicros', 'loadMicros'] as const;
+  const headings = ['handovers/s', 'CPU µs', 'CPU µs of the load'];
+  const busy = comparisons.filter(({ use }) => use === 'busy');
+  return [['servers', 'clients on', ...headings, 'ratio'], ...comparisonLines(busy, figures)];
+}
+
+function comparisonLines(comparisons: readonly Comparison[], figures: readonly Figure[]): Lines {
+  const places: Record<Use, string> = {
+    leader: 'the leader',
+    all: 'all nodes',
+    busy: 'the leader',
+  };
+  return comparisons.flatMap(({ nodeCount, use, servers }) =>
+    servers.map(({ name, samples }, at) => [
+      `${nodeCount} × ${name}`,
+      nodeCount === 1 ? 'the node' : places[use],
+      ...figures.map((figure) => medianText(samples, figure)),
+      at === 0
+        ? ''
+        : ratioText({ samples: servers[0]?.samples ?? [], controls: samples }, 'perSecond'),
+    ]),
+  );
 }
 
 export function clientLines({ heldLocks, rows }: ClientResults): Lines {
@@ -326,45 +305,30 @@ export function clientLines({ heldLocks, rows }: ClientResults): Lines {
     alternative,
     medianText(row?.samples, figure, unit),
     medianText(row?.controls, figure, unit),
-    row === undefined ? '' : ratioText(ratiosByRound(row, figure)),
+    row === undefined ? '' : ratioText(row, figure),
   ]);
   return [['figure', 'compared with', 'FencepostClient', 'the other', 'ratio'], ...lines];
 }
 
 function medianText(samples: readonly Sample[] | undefined, figure: Figure, unit = ''): string {
   const value = findMedian(samples, figure);
-  return value === undefined ? 'not measured' : `${format(value)}${unit}`;
+  return value === undefined ? missing : `${format(value)}${unit}`;
 }
 
-/** Returns the median and the range. */
-function ratioText(ratios: readonly number[]): string {
+/** Returns the median and the range of the rounds' ratios. */
+function ratioText(row: ClientRow, figure: Figure): string {
+  const ratios = ratiosByRound(row, figure);
+  if (ratios.length === 0) return '';
   const range = `${Math.min(...ratios).toFixed(2)} to ${Math.max(...ratios).toFixed(2)}`;
   return `${median(ratios).toFixed(2)} (${range})`;
-}
-
-function get(
-  { rows }: TargetResults,
-  name: RowName,
-  figure: Figure,
-  entrant: EntrantName = 'Fencepost',
-): number {
-  const value = findMedian(rows[name]?.[entrant], figure);
-  if (value === undefined) throw new Error(`the results lack the row ${name} for ${entrant}`);
-  return value;
-}
-
-function getRatio({ rows }: TargetResults, name: RowName, figure: Figure): number {
-  const ratio = findRatio(rows[name] ?? {}, 'Fencepost', figure);
-  if (ratio === undefined) throw new Error(`the results lack the row ${name} for Redis`);
-  return ratio;
 }
 
 function format(value: number): string {
   return value.toLocaleString('en-US', { maximumSignificantDigits: 3 });
 }
 
-function markdown([header = [], ...lines]: Lines): string {
-  const rule = header.map((_, column) => (column === 0 ? '---' : '---:'));
+function markdown([header = [], ...lines]: Lines, textColumns = 1): string {
+  const rule = header.map((_, column) => (column < textColumns ? '---' : '---:'));
   const cellsOf = (line: readonly string[]) => header.map((_, column) => line[column] ?? '');
   return [header, rule, ...lines].map((line) => `| ${cellsOf(line).join(' | ')} |`).join('\n');
 }

@@ -6,7 +6,6 @@ import type { FailoverResult } from './failover.ts';
 import type { IdleResult } from './idle.ts';
 import type { RecoveryResult } from './recovery.ts';
 import { ratioOf, referenceName } from './throughput.ts';
-import type { WaitingCost } from './waiting.ts';
 
 export interface Ratios {
   readonly scenario: string;
@@ -122,11 +121,6 @@ export function idleTable(idle: IdleResult): string {
   ]);
   const label = `idle: ${partitions} partitions, ${leases} leases held`;
   return table([[label, `${seconds} s after the load`, `${seconds} s later`], ...nodes]);
-}
-
-export function waitingTable(costs: readonly WaitingCost[]): string {
-  const rows = costs.map(({ name, cpu }) => [name, coreText(cpu)]);
-  return table([['50 clients wait', 'server CPU'], ...rows]);
 }
 
 export function costTable(costs: readonly CostResult[]): string {

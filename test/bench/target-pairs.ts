@@ -1,25 +1,38 @@
 import { spawnSync } from 'node:child_process';
 import { join } from 'node:path';
+import { eventually } from '../harness/eventually.ts';
 import { findFreePort } from '../harness/free-port.ts';
 import { NodeGroup } from '../harness/node-group.ts';
 import { commandIn } from '../harness/product.ts';
 import type { ServerProcess } from '../harness/server-process.ts';
+import { readMetric, startEtcdGroup, type TargetGroup } from './cluster-target.ts';
 import { LoadClient } from './load-client.ts';
 import { type PairName, pairOf } from './pairs.ts';
 import { getCpuMs, getResidentMib, loadScripts, startTarget, type Target } from './target.ts';
 import type { Sample } from './target-results.ts';
 import type { Trial, TrialSetting } from './target-trials.ts';
-import { startZooKeeperGroup, type ZooKeeperOptions } from './zookeeper-target.ts';
+import { findMode, startZooKeeperGroup, type ZooKeeperOptions } from './zookeeper-target.ts';
 
 /**
  * `single` is one server. The others are three: a client of Fencepost uses any one node (`all`),
- * the leader, a follower, or all nodes: as a `list` of Redlock ports, or as one of client ports
+ * the leader, or all nodes: as a `list` of Redlock ports, or as one of client ports
  * with different `databases`. A client of Redis always uses a list.
  */
-export type Placement = 'single' | 'all' | 'leader' | 'follower' | 'list' | 'databases';
+export type Placement = 'single' | 'all' | 'leader' | 'list' | 'databases';
 
 /** The requests of a library, or locks over HTTP. */
 export type PairLoad = PairName | 'http';
+
+/** Free locks, with clients on the `leader` or on `all` nodes, or a `busy` lock on the leader. */
+export type Use = 'leader' | 'all' | 'busy';
+
+/** Running servers that are measured under several loads. */
+export interface UseTrial {
+  readonly measure: (ms: number, use: Use) => Promise<Sample>;
+  readonly close: () => Promise<void>;
+}
+
+export const busyLock = { callers: 12, locks: 1 };
 
 interface Member<Server extends Target = ServerProcess> {
   readonly server: Server;
@@ -33,6 +46,7 @@ interface Member<Server extends Target = ServerProcess> {
  */
 const loadProcessCount = 2;
 const clientsPerProcess = 25;
+const electionMsMax = 60_000;
 
 /** Acquires and releases locks. Redis runs `set` in place of the loads that it lacks. */
 export async function pairTrial(
@@ -55,19 +69,10 @@ export async function pairTrial(
       // Partition 0 is the meta group, whose leader can be another node.
       const leaderAt = ((await nodes.leaders())[1] ?? 1) - 1;
       const ordered = [...members.slice(leaderAt), ...members.slice(0, leaderAt)];
-      const used = { all: ordered, leader: ordered.slice(0, 1), follower: ordered.slice(1, 2) };
-      const { sample, micros } = await measure(ordered, loads, {
-        ms,
-        pair,
-        nodes: used[placement],
-      });
+      const used = placement === 'all' ? ordered : ordered.slice(0, 1);
+      const { sample, micros } = await measure(ordered, loads, { ms, pair, nodes: used });
       const [leaderMicros = 0, second = 0, third = 0] = micros;
-      const followers = {
-        all: { forwarderMicros: (second + third) / 2 },
-        leader: { followerMicros: (second + third) / 2 },
-        follower: { forwarderMicros: second, followerMicros: third },
-      };
-      return { ...sample, leaderMicros, ...followers[placement] };
+      return { ...sample, leaderMicros, followerMicros: (second + third) / 2 };
     },
     close: async () => {
       for (const load of loads) load.close();
@@ -76,13 +81,55 @@ export async function pairTrial(
   };
 }
 
-/** Acquires and releases locks on ZooKeeper. Each client uses one node. */
-export async function zooKeeperTrial(options: ZooKeeperOptions): Promise<Trial> {
+export async function klockTrial(folder: string, nodeCount: number): Promise<UseTrial> {
+  const setting = { entrant: { name: 'Fencepost', kind: 'fencepost' }, folder } as const;
+  const started = await startMembers(setting, 'klock', nodeCount === 1 ? 'single' : 'all');
+  const { nodes } = started;
+  const members = started.members.map(({ server }) => server);
+  const stop = async (): Promise<void> => {
+    await Promise.all(members.map((server) => server.end('SIGKILL')));
+  };
+  const leads = async (port: number) => !nodes || nodes.portOf(await nodes.leader()) === port;
+  return useTrial({ members, stop }, leads, { free: 'klock', busy: 'busy-klock' });
+}
+
+export async function zooKeeperTrial(options: ZooKeeperOptions): Promise<UseTrial> {
+  const leads = async (port: number) => /leader|standalone/.test((await findMode(port)) ?? '');
   const group = await startZooKeeperGroup(options);
+  return useTrial(group, leads, { free: 'zookeeper', busy: 'busy-zookeeper' });
+}
+
+export async function etcdTrial(folder: string): Promise<UseTrial> {
+  const leads = async (port: number) => (await readMetric(port, 'etcd_server_is_leader')) === 1;
+  const group = await startEtcdGroup(folder);
+  // A graceful stop would wait for a leadership transfer.
+  const stop = async (): Promise<void> => {
+    await Promise.all(group.members.map((_, node) => group.process(node).end('SIGKILL')));
+  };
+  return useTrial({ members: group.members, stop }, leads, { free: 'etcd' });
+}
+
+/** Looks up the leader before each measurement, because it can change. */
+function useTrial(
+  group: TargetGroup,
+  leads: (port: number) => Promise<boolean>,
+  pairs: { readonly free: MeasureOptions['pair']; readonly busy?: MeasureOptions['pair'] },
+): UseTrial {
   const members = group.members.map((server) => ({ server, port: server.port }));
   const loads = Array.from({ length: loadProcessCount }, () => new LoadClient());
   return {
-    measure: async (ms) => (await measure(members, loads, { ms, pair: 'zookeeper' })).sample,
+    measure: async (ms, use) => {
+      const pair = use === 'busy' ? pairs.busy : pairs.free;
+      if (pair === undefined) throw new Error('these servers have no load for a busy lock');
+      const leader = await eventually('a node leads', electionMsMax, async () => {
+        const answers = await Promise.all(members.map(({ port }) => leads(port)));
+        return members[answers.indexOf(true)];
+      });
+      // Each of two processes would have a busy lock to itself for a moment, and count too much.
+      const used = use === 'busy' ? loads.slice(0, 1) : loads;
+      const nodes = use === 'all' ? members : [leader];
+      return (await measure(members, used, { ms, pair, nodes })).sample;
+    },
     close: async () => {
       for (const load of loads) load.close();
       await group.stop();
@@ -126,8 +173,8 @@ function findPortFlag(pair: PairLoad, placement: Placement, build?: string): str
 
 interface MeasureOptions {
   readonly ms: number;
-  readonly pair: PairLoad | 'zookeeper';
-  readonly nodes?: readonly Member[];
+  readonly pair: PairLoad | 'zookeeper' | 'etcd' | 'busy-klock' | 'busy-zookeeper';
+  readonly nodes?: readonly Member<Target>[];
   readonly hasDatabases?: boolean;
 }
 
@@ -145,7 +192,13 @@ async function measure(
     loads.map((load, at) => {
       const firstClient = at * clientsPerProcess;
       const job = { ports, clients: clientsPerProcess, firstClient, warmupMs: 0, measureMs: ms };
-      if (pair === 'http' || pair === 'zookeeper') return load.measure({ kind: pair, job });
+      if (pair === 'busy-klock' || pair === 'busy-zookeeper') {
+        const busyJob = { ...job, port: ports[0] ?? 0, clients: busyLock.callers };
+        return load.measure({ kind: pair, job: busyJob });
+      }
+      if (pair === 'http' || pair === 'zookeeper' || pair === 'etcd') {
+        return load.measure({ kind: pair, job });
+      }
       return load.measure({ kind: 'quorum', job: { ...job, pair, usesOneAddress, hasDatabases } });
     }),
   );

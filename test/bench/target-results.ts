@@ -9,27 +9,22 @@ export const rowNames = [
   'redlock',
   'redisson',
   'http',
+  'leader',
   'cluster',
+  'redlock-leader',
   'address',
   'databases',
   'list',
-  'cluster-http',
-  'set',
   'pipelined',
-  'script',
-  'leader',
-  'follower',
   'ordinary-renewals',
   'renewals',
-  'handovers',
-  'start',
 ] as const;
 export type RowName = (typeof rowNames)[number];
 
 /** `before` is the build that `--compare` names. */
 export type EntrantName = 'Fencepost' | 'before' | 'Redis' | 'Valkey';
 
-/** One measurement. An operation is one pair, one command, one handover, or one recovered lease. */
+/** One measurement. An operation is one pair, one command or one handover. */
 export interface Sample {
   readonly perSecond: number;
   /** CPU time per operation: of all server processes, or for `--client` of the application. */
@@ -40,7 +35,6 @@ export interface Sample {
   /** CPU time of one node per operation of the whole cluster. */
   readonly leaderMicros?: number;
   readonly followerMicros?: number;
-  readonly forwarderMicros?: number;
   /** CPU time of all load processes per operation, and the CPU use of the busiest one in cores. */
   readonly loadMicros?: number;
   readonly loadCores?: number;
@@ -54,7 +48,6 @@ export type Figure = keyof Sample;
 export type RowResult = Readonly<Partial<Record<EntrantName, readonly Sample[]>>>;
 
 export interface TargetResults {
-  readonly leases: number;
   readonly rows: Readonly<Partial<Record<RowName, RowResult>>>;
 }
 
@@ -99,7 +92,6 @@ const columns: readonly (readonly [Figure, heading: string, digits: number, hasR
   ['maxMs', 'max ms', 0],
   ['leaderMicros', 'leader µs', 1],
   ['followerMicros', 'follower µs', 1],
-  ['forwarderMicros', 'forwarder µs', 1],
   ['loadMicros', 'load µs', 1],
   ['loadCores', 'load cores', 2],
 ];

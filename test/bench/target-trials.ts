@@ -20,7 +20,6 @@ export interface Entrant {
 export interface TrialSetting {
   readonly entrant: Entrant;
   readonly folder: string;
-  readonly leases: number;
 }
 
 /** The running servers of one entrant, prepared for one load. */
@@ -51,7 +50,6 @@ const renewScript =
 export const renewalsPerSecond = { ordinary: 2_500, peak: 10_000 };
 
 const renewals = { lockCount: 100_000, connectionCount: 2_000 };
-const waiterCount = 100;
 const hourMs = '3600000';
 const waitMsMax = 120_000;
 
@@ -71,17 +69,8 @@ export const scriptJob: Job = {
 };
 
 /** Takes locks that are never released. The CPU time includes the expiry of all of them. */
-export async function setTrial(setting: TrialSetting, depth: number): Promise<Trial> {
-  return await withServer(setting, async (server) =>
-    redisBenchmarkLoad(server, setJob(depth), () => untilKeyCount(server, 0)),
-  );
-}
-
-export async function scriptTrial(setting: TrialSetting): Promise<Trial> {
-  return await withServer(setting, async (server, connect) => {
-    await send(await connect(), 'SCRIPT', 'LOAD', hashLockScript);
-    return redisBenchmarkLoad(server, scriptJob);
-  });
+export async function pipelinedTrial(setting: TrialSetting): Promise<Trial> {
+  return await withServer(setting, async (server) => redisBenchmarkLoad(server, setJob(16)));
 }
 
 /**
@@ -122,57 +111,6 @@ export async function renewalTrial(setting: TrialSetting, perSecond: number): Pr
   });
 }
 
-/**
- * Each client releases the lock at once and waits again. In Redis, the lock is the only element of
- * a list, because BLPOP also serves its clients in order. Latency is the time in the queue.
- */
-export async function handoverTrial(setting: TrialSetting): Promise<Trial> {
-  const isFencepost = setting.entrant.kind === 'fencepost';
-  const acquire = (owner: string): readonly string[] =>
-    isFencepost ? ['KLOCK', 'lock', owner, hourMs, 'WAIT', hourMs] : ['BLPOP', 'lock', '0'];
-  const release = (owner: string): readonly string[] =>
-    isFencepost ? ['KUNLOCK', 'lock', owner] : ['RPUSH', 'lock', 'token'];
-  return await withServer(setting, async (server, connect) => {
-    if (!isFencepost) await send(await connect(), ...release(''));
-    const clients: Connection[] = [];
-    while (clients.length <= waiterCount) clients.push(await connect());
-    return async (ms) => {
-      const latencies = new Histogram();
-      const finish = await beginSample(server, latencies);
-      const untilMs = performance.now() + ms;
-      const loop = async (client: Connection, number: number): Promise<void> => {
-        for (let atMs = performance.now(); atMs < untilMs; atMs = performance.now()) {
-          await send(client, ...acquire(`owner-${number}`));
-          latencies.add((performance.now() - atMs) * 1_000);
-          await send(client, ...release(`owner-${number}`));
-        }
-      };
-      await Promise.all(clients.map(loop));
-      return await finish();
-    };
-  });
-}
-
-/** Acquires the leases once. Each measurement starts the server after a `kill -9`. */
-export async function startTrial({ entrant, folder, leases }: TrialSetting): Promise<Trial> {
-  const first = await startTarget({ ...entrant, folder });
-  await runFill({ port: first.port, count: leases }).finally(() => first.end('SIGKILL'));
-  return {
-    measure: async () => {
-      const startMs = performance.now();
-      const server = await startTarget({ ...entrant, folder });
-      try {
-        await untilKeyCount(server, leases);
-        const perSecond = (leases * 1_000) / (performance.now() - startMs);
-        return { perSecond, cpuMicros: ((await getCpuMs(server)) * 1_000) / leases };
-      } finally {
-        await server.end('SIGKILL');
-      }
-    },
-    close: async () => {},
-  };
-}
-
 /** Starts a server. Closing the trial also closes the connections that `prepare` has opened. */
 async function withServer(
   { entrant, folder }: TrialSetting,
@@ -198,11 +136,7 @@ async function withServer(
 }
 
 /** redis-benchmark has no time limit, so the previous rate determines the number of requests. */
-function redisBenchmarkLoad(
-  server: ServerProcess,
-  job: Job,
-  settle?: () => Promise<void>,
-): Trial['measure'] {
+function redisBenchmarkLoad(server: ServerProcess, job: Job): Trial['measure'] {
   const { port } = server;
   const batchCount = 50 * job.depth;
   let perSecond: number | undefined;
@@ -213,7 +147,7 @@ function redisBenchmarkLoad(
     const cpuMs = await getCpuMs(server);
     const result = await runRedisBenchmark({ ...job, port, requestCount });
     perSecond = result.perSecond;
-    await settle?.();
+    await untilKeyCount(server, 0);
     return { ...result, cpuMicros: (((await getCpuMs(server)) - cpuMs) * 1_000) / requestCount };
   };
 }

@@ -1,23 +1,16 @@
 import { readFileSync } from 'node:fs';
-import { expect, test, vi } from 'vitest';
+import { describe, expect, test, vi } from 'vitest';
 import { repositoryFolder } from '../harness/product.ts';
 import { drawChart } from './chart.ts';
 import { parseOptions } from './options.ts';
-import {
-  failoverHeadline,
-  replaceBlocks,
-  replaceLine,
-  replaceRedisHeadline,
-  replaceZooKeeperHeadline,
-  zooKeeperLines,
-} from './pages.ts';
+import { blocksOf, failoverHeadline, pages, replaceBlocks, type Saved } from './pages.ts';
 import { parseRedisBenchmark } from './redis-benchmark.ts';
 import { findRatio, findVerdict } from './target-results.ts';
 import { warmUp } from './targets.ts';
 
 test('--rows selects rows of --targets, and rejects unknown ones', () => {
-  const options = parseOptions(['--rows', 'set,start', '--compare', 'old']);
-  expect(options).toMatchObject({ parts: 'targets', rows: ['set', 'start'], rounds: 5 });
+  const options = parseOptions(['--rows', 'leader,list', '--compare', 'old']);
+  expect(options).toMatchObject({ parts: 'targets', rows: ['leader', 'list'], rounds: 5 });
   expect(() => parseOptions(['--rows', 'sett'])).toThrow("there is no row 'sett'");
 });
 
@@ -67,38 +60,45 @@ test("the README reports the gaps and errors of Fencepost's failovers only", () 
   expect(headline(2)).toContain('They saw 2 errors');
 });
 
-test("a report finds the README's figures", () => {
-  const readme = readFileSync(`${repositoryFolder()}/README.md`, 'utf8');
-  const row = (perSecond: number) => ({
-    Fencepost: [{ perSecond, cpuMicros: 1 }],
-    Redis: [{ perSecond: 9, cpuMicros: 1 }],
-  });
-  const results = { leases: 0, rows: { release: row(7), cluster: row(3) } };
-  const written = replaceRedisHeadline(readme, { cores: 8, node: 'v24.1.0' }, results);
-  expect(written).toContain('on 8 shared cores with Node.js 24:');
-  expect(written).toContain('| 7 vs. 9 | 3 vs. 9 with Redlock |');
-  expect(replaceLine(readme, 'In a failover, ', 'new')).toContain('\nnew\n');
+test('--docs always measures every part', () => {
+  expect(() => parseOptions(['--zookeeper', '--docs'])).toThrow('--docs measures everything');
+  expect(() => parseOptions(['--zookeeper', '--rows', 'list'])).toThrow('--zookeeper excludes');
 });
 
-test('--zookeeper --docs measures only the comparison with ZooKeeper', () => {
-  const options = parseOptions(['--zookeeper', '--docs']);
-  expect(options).toMatchObject({ parts: 'zookeeper', writesDocs: true });
-  expect(() => parseOptions(['--zookeeper', '--rows', 'set'])).toThrow('--zookeeper excludes');
-});
-
-test("a report divides Fencepost's rate by ZooKeeper's, and gives the README both rates", () => {
+describe('a report', () => {
   const samples = (...rates: number[]) => rates.map((perSecond) => ({ perSecond, cpuMicros: 1 }));
-  const zookeepers = [{ heapMibMax: 64, samples: samples(20, 10, 30) }];
-  const results = {
-    versions: '',
-    single: { nodeCount: 1, fencepost: samples(10, 20, 90), zookeepers },
-    cluster: { nodeCount: 3, fencepost: samples(10, 5, 15), zookeepers },
+  const servers = [
+    { name: 'Fencepost', samples: samples(10, 40, 90) },
+    { name: 'ZooKeeper', samples: samples(20, 20, 30) },
+  ];
+  const versions = { node: 'v24.1.0', redis: '7', valkey: null, etcd: '3' };
+  const saved: Saved = {
+    machine: { cores: 8, cpu: '', commit: '', ...versions },
+    options: { rounds: 3, seconds: 1, warmupCount: 1 },
+    targets: { rows: { leader: { Fencepost: samples(7), Redis: samples(9) } } },
+    client: { heldLocks: 1, rows: { cluster: { samples: samples(3), controls: samples(2) } } },
+    zookeeper: { versions: '', comparisons: [{ nodeCount: 1, use: 'leader', servers }] },
+    failover: [{ contender: 'Fencepost', fault: 'kill', samples: [] }],
   };
-  expect(zooKeeperLines(results)[2]?.at(-1)).toBe('2.00 (0.50 to 3.00)');
-  const readme = readFileSync(`${repositoryFolder()}/README.md`, 'utf8');
-  const written = replaceZooKeeperHeadline(readme, results);
-  expect(written).toContain('| ZooKeeper | 20 vs. 20 | 10 vs. 20 |');
-  expect(() => replaceZooKeeperHeadline('', results)).toThrow('has no line');
+
+  test('fills exactly the generated blocks of the pages', () => {
+    const text = pages.map((page) => readFileSync(`${repositoryFolder()}/${page}`, 'utf8')).join();
+    const names = [...text.matchAll(/<!-- generated: (\w+) -->/g)].map(([, name]) => name);
+    expect(Object.keys(blocksOf(saved)).sort()).toEqual(names.sort());
+  });
+
+  test("divides Fencepost's figure by the other one", () => {
+    const { zookeeper, client } = blocksOf(saved);
+    expect(zookeeper).toContain('| 2.00 (0.50 to 3.00) |');
+    expect(client).toContain('| 3/s | 2/s | 1.50 (1.50 to 1.50) |');
+  });
+
+  test('gives the README both rates, and marks the rows that are missing', () => {
+    const { speed } = blocksOf(saved);
+    expect(speed).toContain('on 8 shared cores with Node.js 24:');
+    expect(speed).toContain('| not measured | 7 vs. 9 | not measured |');
+    expect(speed).toContain('| ZooKeeper | 40 vs. 20 |');
+  });
 });
 
 test('the length of a bar is proportional to its ratio', () => {

@@ -15,12 +15,9 @@ import {
 } from './target-results.ts';
 import {
   type Entrant,
-  handoverTrial,
+  pipelinedTrial,
   renewalsPerSecond,
   renewalTrial,
-  scriptTrial,
-  setTrial,
-  startTrial,
   type Trial,
   type TrialSetting,
 } from './target-trials.ts';
@@ -31,10 +28,8 @@ interface RowPlan {
   readonly open: (setting: TrialSetting) => Promise<Trial>;
   /** The length of a measurement, as a share of `--seconds`. */
   readonly share: number;
-  readonly roundsMax?: number;
   /** The target for the rate, as a share of Redis'. Rates are too noisy to fail a run. */
   readonly ratioMin?: number;
-  readonly isFencepostOnly?: true;
 }
 
 const plans: Readonly<Record<RowName, RowPlan>> = {
@@ -43,20 +38,15 @@ const plans: Readonly<Record<RowName, RowPlan>> = {
   redlock: pairPlan('redlock', 'single'),
   redisson: pairPlan('redisson', 'single'),
   http: pairPlan('http', 'single'),
+  leader: pairPlan('set', 'leader'),
   cluster: pairPlan('set', 'all'),
+  'redlock-leader': pairPlan('redlock', 'leader'),
   address: pairPlan('redlock', 'all'),
   databases: { ...pairPlan('redlock', 'databases'), ratioMin: 0.4 },
   list: pairPlan('redlock', 'list'),
-  'cluster-http': pairPlan('http', 'all'),
-  set: { open: (setting) => setTrial(setting, 1), share: 1 / 2 },
-  pipelined: { open: (setting) => setTrial(setting, 16), share: 1 / 2 },
-  script: { open: scriptTrial, share: 1 / 2 },
-  leader: { ...pairPlan('set', 'leader'), roundsMax: 3, isFencepostOnly: true },
-  follower: { ...pairPlan('set', 'follower'), roundsMax: 3, isFencepostOnly: true },
+  pipelined: { open: pipelinedTrial, share: 1 / 2 },
   'ordinary-renewals': renewalPlan(renewalsPerSecond.ordinary),
   renewals: renewalPlan(renewalsPerSecond.peak),
-  handovers: { open: handoverTrial, share: 1 / 4 },
-  start: { open: startTrial, share: 0, roundsMax: 3 },
 };
 
 function pairPlan(pair: PairLoad, placement: Placement): RowPlan {
@@ -100,7 +90,7 @@ export async function measureTargets(
     readonly save: (results: TargetResults) => Promise<void>;
   },
 ): Promise<boolean> {
-  const { compared, leases } = options;
+  const { compared } = options;
   const entrants: Entrant[] = [
     { name: 'Fencepost', kind: 'fencepost', ...(compared && { build: compared[1] }) },
   ];
@@ -111,7 +101,6 @@ export async function measureTargets(
   const rows: Partial<Record<RowName, RowResult>> = {};
   let isComplete = true;
   for (const name of options.rows) {
-    if (name === 'start' && leases === 0) continue;
     try {
       const row = await measureRow(plans[name], entrants, options, join(context.folder, name));
       rows[name] = row;
@@ -123,7 +112,7 @@ export async function measureTargets(
       isComplete = false;
       context.print(`the row ${name} failed: ${messageOf(failure)}\n`);
     }
-    await context.save({ leases, rows });
+    await context.save({ rows });
   }
   if (options.parts === 'docs' || !options.rows.includes('pipelined')) return isComplete;
   const share = await measureRebuilds(join(context.folder, 'rebuilds'), compared?.[1]);
@@ -134,25 +123,23 @@ export async function measureTargets(
 
 async function measureRow(
   plan: RowPlan,
-  all: readonly Entrant[],
-  { rounds, seconds, leases, warmupCount }: BenchOptions,
+  entrants: readonly Entrant[],
+  { rounds, seconds, warmupCount }: BenchOptions,
   root: string,
 ): Promise<RowResult> {
-  const entrants = all.filter(({ name }) => name === 'Fencepost' || !plan.isFencepostOnly);
   const measureMs = seconds * plan.share * 1_000;
   const trials: Trial[] = [];
   try {
     for (const entrant of entrants) {
       const folder = join(root, entrant.name);
       await mkdir(folder, { recursive: true });
-      const trial = await plan.open({ entrant, folder, leases });
+      const trial = await plan.open({ entrant, folder });
       trials.push(trial);
       // Redis compiles nothing, so only its clients need a warm-up.
       const count = entrant.kind === 'fencepost' ? warmupCount : 1;
-      if (measureMs > 0) await warmUp(trial, { count, stepMs: measureMs });
+      await warmUp(trial, { count, stepMs: measureMs });
     }
-    const roundCount = Math.min(rounds, plan.roundsMax ?? rounds);
-    const samples = await measureInRotation(trials, roundCount, (each) => each.measure(measureMs));
+    const samples = await measureInRotation(trials, rounds, (each) => each.measure(measureMs));
     return Object.fromEntries(entrants.map(({ name }, place) => [name, samples[place]]));
   } finally {
     for (const trial of trials) await trial.close();

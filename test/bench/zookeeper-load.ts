@@ -27,12 +27,21 @@ export async function runZooKeeper(job: ZooKeeperJob): Promise<LoadResult> {
   });
 }
 
-const opcodes = { create: 1, delete: 2, closeSession: -11 } as const;
-const errorNames: Readonly<Record<number, string>> = { [-101]: 'NoNode', [-110]: 'NodeExists' };
+const opcodes = { create: 1, delete: 2, getData: 4, getChildren: 8, closeSession: -11 } as const;
+const noNode = -101;
+const nodeExists = -110;
+const errorNames: Readonly<Record<number, string>> = {
+  [noNode]: 'NoNode',
+  [nodeExists]: 'NodeExists',
+};
+const watchEventXid = -1;
 const sessionTimeoutMs = 30_000;
 const allPermissions = 31;
 const openAcl = int32(1) + int32(allPermissions) + sized('world') + sized('anyone');
+const persistent = int32(0);
 const ephemeral = int32(1);
+const ephemeralSequential = int32(3);
+const [noWatch, watch] = ['\0', '\x01'];
 const anyVersion = int32(-1);
 
 /**
@@ -46,6 +55,9 @@ export class ZooKeeperClient {
   #received = '';
   #pending: { resolve(reply: string): void; reject(failure: Error): void } | undefined;
 
+  /** Ends the wait for a watch event, which the closing of the connection also does. */
+  #wake: () => void = () => {};
+
   private constructor(port: number) {
     const buffer = Buffer.allocUnsafe(4_096);
     const callback = (length: number): boolean => {
@@ -55,7 +67,10 @@ export class ZooKeeperClient {
     const onread = { buffer, callback };
     this.#socket = connect({ host: '127.0.0.1', port, noDelay: true, onread });
     this.#socket.on('error', (failure) => this.#pending?.reject(failure));
-    this.#socket.on('close', () => this.#pending?.reject(closedError()));
+    this.#socket.on('close', () => {
+      this.#pending?.reject(closedError());
+      this.#wake();
+    });
   }
 
   static async open(port: number): Promise<ZooKeeperClient> {
@@ -73,12 +88,39 @@ export class ZooKeeperClient {
     throw new Error(`ZooKeeper on port ${port} refused a session`);
   }
 
-  create(path: string): Promise<void> {
-    return this.#ask('create', sized(path) + sized('') + openAcl + ephemeral, sized(path));
+  async create(path: string): Promise<void> {
+    const reply = await this.#ask('create', sized(path) + sized('') + openAcl + ephemeral);
+    if (reply !== sized(path)) throw new Error(`ZooKeeper created ${reply} instead of ${path}`);
   }
 
-  delete(path: string): Promise<void> {
-    return this.#ask('delete', sized(path) + anyVersion);
+  async delete(path: string): Promise<void> {
+    await this.#ask('delete', sized(path) + anyVersion);
+  }
+
+  async ensureParent(path: string): Promise<void> {
+    await this.#ask('create', sized(path) + sized('') + openAcl + persistent, nodeExists);
+  }
+
+  /**
+   * Follows the recipe "Locks" of ZooKeeper's manual. Like Curator, it watches with `getData`,
+   * which leaves no watch on a missing znode.
+   *
+   * @returns the znode to delete for the release
+   */
+  async lock(parent: string): Promise<string> {
+    const request = sized(`${parent}/lock-`) + sized('') + openAcl + ephemeralSequential;
+    const own = (await this.#ask('create', request))?.slice(4) ?? '';
+    for (;;) {
+      const children = readStrings((await this.#ask('getChildren', sized(parent) + noWatch)) ?? '');
+      const position = children.sort().indexOf(own.slice(parent.length + 1));
+      if (position === -1) throw new Error(`ZooKeeper doesn't list ${own}`);
+      if (position === 0) return own;
+      const deleted = new Promise<void>((resolve) => {
+        this.#wake = resolve;
+      });
+      const predecessor = sized(`${parent}/${children[position - 1]}`);
+      if ((await this.#ask('getData', predecessor + watch, noNode)) !== undefined) await deleted;
+    }
   }
 
   /** Closes an idle session, which would otherwise expire during a later measurement. */
@@ -91,16 +133,26 @@ export class ZooKeeperClient {
     }
   }
 
-  /** A reply has the request's xid, a zxid of eight bytes, an error code, and then its body. */
-  async #ask(name: keyof typeof opcodes, body: string, expectedBody = ''): Promise<void> {
+  /**
+   * A reply has the request's xid, a zxid of eight bytes, an error code, and then its body.
+   *
+   * @returns the body, or undefined if the reply is the error `tolerated`
+   */
+  async #ask(
+    name: keyof typeof opcodes,
+    body: string,
+    tolerated?: number,
+  ): Promise<string | undefined> {
     this.#xid += 1;
     const xid = this.#xid;
     const reply = await this.#send(int32(xid) + int32(opcodes[name]) + body);
-    const code = readInt32(reply, 12);
-    if (code !== 0) throw new Error(`ZooKeeper refused ${name}: ${errorNames[code] ?? code}`);
-    if (readInt32(reply, 0) !== xid || reply.slice(16) !== expectedBody) {
+    if (readInt32(reply, 0) !== xid) {
       throw new Error(`unexpected reply of ZooKeeper to ${name}: ${JSON.stringify(reply)}`);
     }
+    const code = readInt32(reply, 12);
+    if (code === tolerated) return undefined;
+    if (code !== 0) throw new Error(`ZooKeeper refused ${name}: ${errorNames[code] ?? code}`);
+    return reply.slice(16);
   }
 
   #send(message: string): Promise<string> {
@@ -113,11 +165,30 @@ export class ZooKeeperClient {
 
   #read(chunk: string): void {
     this.#received += chunk;
-    if (this.#received.length < 4 + readInt32(this.#received, 0)) return;
-    this.#pending?.resolve(this.#received.slice(4));
-    this.#pending = undefined;
-    this.#received = '';
+    while (this.#received.length >= 4) {
+      const end = 4 + readInt32(this.#received, 0);
+      if (this.#received.length < end) return;
+      const message = this.#received.slice(4, end);
+      this.#received = this.#received.slice(end);
+      if (readInt32(message, 0) === watchEventXid) {
+        this.#wake();
+      } else {
+        this.#pending?.resolve(message);
+        this.#pending = undefined;
+      }
+    }
   }
+}
+
+/** Decodes a count, followed by that many strings. */
+function readStrings(bytes: string): string[] {
+  const strings: string[] = [];
+  for (let at = 4; at < bytes.length; ) {
+    const end = at + 4 + readInt32(bytes, at);
+    strings.push(bytes.slice(at + 4, end));
+    at = end;
+  }
+  return strings;
 }
 
 function closedError(): Error {

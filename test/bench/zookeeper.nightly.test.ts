@@ -3,6 +3,7 @@ import { mkdtemp, rm } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { afterAll, beforeAll, describe, expect, onTestFinished, test } from 'vitest';
+import { elapse } from '../harness/elapse.ts';
 import { lacks } from '../harness/requirements.ts';
 import { portsOf, type TargetGroup } from './cluster-target.ts';
 import { PairNames } from './pair-load.ts';
@@ -51,6 +52,16 @@ describe.skipIf(lacks('java', findZooKeeperProblem)).each([
     await expect(run(1)).rejects.toThrow('refused create: NodeExists');
     await holder.close();
     expect((await run(3)).pairCount).toBeGreaterThan(0);
+  });
+
+  test('the recipe makes a second client wait until the holder releases', async () => {
+    const [holder, waiter] = [await openOnLastNode(), await openOnLastNode()];
+    await holder.ensureParent('/queue');
+    const held = await holder.lock('/queue');
+    const waiting = waiter.lock('/queue');
+    expect(await Promise.race([waiting, elapse(300)])).toBeUndefined();
+    await holder.delete(held);
+    await waiter.delete(await waiting);
   });
 
   test('a lock can be released only once', async () => {

@@ -1,30 +1,25 @@
 import { mkdir, rm } from 'node:fs/promises';
 import { join } from 'node:path';
+import { findEtcdVersion } from './cluster-target.ts';
 import { measureInRotation } from './in-turns.ts';
 import type { BenchOptions } from './options.ts';
-import { pairTrial, zooKeeperTrial } from './target-pairs.ts';
+import { etcdTrial, klockTrial, type Use, type UseTrial, zooKeeperTrial } from './target-pairs.ts';
 import type { Sample } from './target-results.ts';
-import type { Trial } from './target-trials.ts';
 import { warmUp } from './targets.ts';
 import { describeZooKeeper } from './zookeeper-target.ts';
 
-/* `--zookeeper` compares `KLOCK` and `KUNLOCK` with ZooKeeper's `create` and `delete`. */
+/* `--zookeeper` compares `KLOCK` with the locks of ZooKeeper and, if it is installed, of etcd. */
 
 export interface ZooKeeperResults {
   readonly versions: string;
-  readonly single: Comparison;
-  readonly cluster: Comparison;
+  readonly comparisons: readonly Comparison[];
 }
 
-/** The samples of servers that took turns, one per round. */
+/** The samples of servers that took turns, one per round. Fencepost comes first. */
 export interface Comparison {
   readonly nodeCount: number;
-  readonly fencepost: readonly Sample[];
-  /** The first one has the usual heap. */
-  readonly zookeepers: readonly {
-    readonly heapMibMax: number;
-    readonly samples: readonly Sample[];
-  }[];
+  readonly use: Use;
+  readonly servers: readonly { readonly name: string; readonly samples: readonly Sample[] }[];
 }
 
 interface Context {
@@ -32,64 +27,84 @@ interface Context {
   readonly progress: (line: string) => void;
 }
 
+interface Server {
+  readonly name: string;
+  readonly uses: readonly Use[];
+  /** The length of the first warm-up, as a multiple of `--warmup`. */
+  readonly warmupFactor: number;
+  readonly open: (folder: string) => Promise<UseTrial>;
+}
+
 /** The limit that Apache's `zkEnv.sh` sets. The JVM's default depends on the machine's memory. */
 const usualHeapMib = 1_000;
 /** A JVM fills a large heap with garbage, so the usual limit alone would overstate its needs. */
 const smallHeapMib = 64;
+/** The JVM needs more calls than V8 before it has optimised a function. */
+const jvmWarmupFactor = 3;
+/** A further use runs mostly code that the first one has warmed up. */
+const laterWarmupShare = 1 / 12;
 
 export async function measureZooKeeper(
   options: BenchOptions,
   context: Context,
 ): Promise<ZooKeeperResults> {
-  return {
-    versions: describeZooKeeper(),
-    single: await compare(1, [usualHeapMib], options, context),
-    cluster: await compare(3, [usualHeapMib, smallHeapMib], options, context),
-  };
+  const comparisons: Comparison[] = [];
+  for (const nodeCount of [1, 3]) comparisons.push(...(await compare(nodeCount, options, context)));
+  return { versions: describeZooKeeper(), comparisons };
 }
 
 async function compare(
-  nodeCount: 1 | 3,
-  heapsMib: readonly number[],
+  nodeCount: number,
   { rounds, seconds, warmupCount }: BenchOptions,
-  context: Context,
-): Promise<Comparison> {
-  const root = join(context.folder, `zookeeper-${nodeCount}`);
-  const measureMs = seconds * 1_000;
-  const trials: (Trial & { readonly name: string })[] = [];
-  const add = async (server: string, open: (folder: string) => Promise<Trial>): Promise<void> => {
-    const name = `${nodeCount} × ${server}`;
-    const folder = join(root, `${trials.length}`);
-    await mkdir(folder, { recursive: true });
-    const trial = await open(folder);
-    trials.push({ ...trial, name });
-    context.progress(`${name}: warming up`);
-    await warmUp(trial, { count: warmupCount, stepMs: measureMs });
-  };
+  { folder: parent, progress }: Context,
+): Promise<readonly Comparison[]> {
+  const root = join(parent, `zookeeper-${nodeCount}`);
+  const uses: readonly Use[] = nodeCount === 1 ? ['leader', 'busy'] : ['leader', 'all', 'busy'];
+  const stepMs = seconds * 500;
+  const running: (Server & UseTrial)[] = [];
   try {
-    const entrant = { name: 'Fencepost', kind: 'fencepost' } as const;
-    await add(entrant.name, (folder) =>
-      pairTrial({ entrant, folder, leases: 0 }, 'klock', nodeCount === 1 ? 'single' : 'all'),
-    );
-    for (const heapMibMax of heapsMib) {
-      await add(`ZooKeeper -Xmx${heapMibMax}m`, (folder) =>
-        zooKeeperTrial({ folder, nodeCount, heapMibMax }),
-      );
+    for (const server of serversOf(nodeCount, uses)) {
+      const folder = join(root, `${running.length}`);
+      await mkdir(folder, { recursive: true });
+      running.push({ ...server, ...(await server.open(folder)) });
     }
-    const samples = await measureInRotation(trials, rounds, (each) => each.measure(measureMs));
-    // Rates that rise from round to round show that the warm-up was too short.
-    for (const [at, { name }] of trials.entries()) {
-      const rates = samples[at]?.map(({ perSecond }) => Math.round(perSecond));
-      context.progress(`${name}: ${rates?.join(', ')} pairs/s`);
+    const comparisons: Comparison[] = [];
+    for (const use of uses) {
+      const entrants = running.filter((each) => each.uses.includes(use));
+      const share = use === uses[0] ? 1 : laterWarmupShare;
+      for (const { measure, warmupFactor } of entrants) {
+        const count = Math.max(1, warmupCount * warmupFactor * share);
+        await warmUp({ measure: (ms) => measure(ms, use) }, { count, stepMs });
+      }
+      const all = await measureInRotation(entrants, rounds, (each) => each.measure(stepMs, use));
+      const servers = entrants.map(({ name }, at) => ({ name, samples: all[at] ?? [] }));
+      // Rates that rise from round to round show that the warm-up was too short.
+      for (const { name, samples } of servers) {
+        const rates = samples.map(({ perSecond }) => Math.round(perSecond));
+        progress(`${nodeCount} × ${name}, ${use}: ${rates.join(', ')} pairs/s`);
+      }
+      comparisons.push({ nodeCount, use, servers });
     }
-    const [fencepost = [], ...others] = samples;
-    const zookeepers = heapsMib.map((heapMibMax, at) => ({
-      heapMibMax,
-      samples: others[at] ?? [],
-    }));
-    return { nodeCount, fencepost, zookeepers };
+    return comparisons;
   } finally {
-    for (const trial of trials) await trial.close();
+    for (const each of running) await each.close();
     await rm(root, { recursive: true, force: true });
   }
+}
+
+function serversOf(nodeCount: number, uses: readonly Use[]): readonly Server[] {
+  const zooKeeper = (name: string, heapMibMax: number, own: readonly Use[]): Server => ({
+    name,
+    uses: own,
+    warmupFactor: jvmWarmupFactor,
+    open: (folder) => zooKeeperTrial({ folder, nodeCount, heapMibMax }),
+  });
+  const servers: Server[] = [
+    { name: 'Fencepost', uses, warmupFactor: 1, open: (folder) => klockTrial(folder, nodeCount) },
+    zooKeeper('ZooKeeper', usualHeapMib, uses),
+  ];
+  if (nodeCount === 1) return servers;
+  servers.push(zooKeeper(`ZooKeeper, -Xmx${smallHeapMib}m`, smallHeapMib, ['leader']));
+  if (findEtcdVersion() === undefined) return servers;
+  return [...servers, { name: 'etcd', uses: ['leader', 'all'], warmupFactor: 0, open: etcdTrial }];
 }
