@@ -62,3 +62,29 @@ export class ChurnMap<Key, Value> implements Iterable<readonly [Key, Value]> {
     if (size <= copiedSizeMax) this.#map = new Map(this.#map);
   }
 }
+
+/** A set for items that are constantly added and deleted; see `ChurnMap`. */
+export class ChurnSet<Item> implements Iterable<Item> {
+  readonly #map = new ChurnMap<Item, true>();
+
+  get size(): number {
+    return this.#map.size;
+  }
+
+  add(item: Item): void {
+    this.#map.set(item, true);
+  }
+
+  delete(item: Item): boolean {
+    return this.#map.delete(item);
+  }
+
+  clear(): void {
+    this.#map.clear();
+  }
+
+  /** An iteration during which items are added may miss them, or return deleted ones. */
+  [Symbol.iterator](): IterableIterator<Item> {
+    return this.#map.keys();
+  }
+}

@@ -1,4 +1,5 @@
 import { hostname } from 'node:os';
+import { ChurnSet } from '../base/churn-map.ts';
 import { findErrorKind } from '../base/error-kind.ts';
 import { Acquisition, type Refusal } from './acquisition.ts';
 import {
@@ -51,8 +52,8 @@ const listStep = 1_000;
 export class FencepostClient {
   readonly #databases: Databases;
   readonly #name: string;
-  readonly #locks = new Set<Lock>();
-  readonly #acquisitions = new Set<Acquisition>();
+  readonly #locks = new ChurnSet<Lock>();
+  readonly #acquisitions = new ChurnSet<Acquisition>();
   readonly #holdsLocks = (): boolean => this.#locks.size > 0;
   readonly #forgetLock = (lock: Lock): void => void this.#locks.delete(lock);
   readonly #checkDatabase: (() => void) | undefined;

@@ -1,5 +1,6 @@
 import process from 'node:process';
 import timers from 'node:timers';
+import { ChurnMap, ChurnSet } from '../base/churn-map.ts';
 import { isUnknownOption } from '../base/error-kind.ts';
 import { limits } from '../base/limits.ts';
 import { isSessionLock } from './command-keys.ts';
@@ -27,8 +28,8 @@ export class Link {
   knowsAsync: boolean | undefined = undefined;
   #state: 'opening' | 'replying' | 'silent' | 'closed' = 'opening';
   #isRetired = false;
-  readonly #unanswered = new Set<Copy>();
-  readonly #waits = new Map<number, Copy>();
+  readonly #unanswered = new ChurnSet<Copy>();
+  readonly #waits = new ChurnMap<number, Copy>();
   #lastWaitId = 0;
   /** The first command with `ASYNC`. Later ones wait for its reply, because it may be repeated. */
   #trial: Copy | undefined = undefined;

@@ -1,3 +1,4 @@
+import { ChurnSet } from '../base/churn-map.ts';
 import { Backlog } from './backlog.ts';
 import { addPrefix, removePrefix, type Words } from './command-keys.ts';
 import { Connection, connectMsDefault, type Login } from './connection.ts';
@@ -56,7 +57,7 @@ export class Nodes {
   /** Includes those of nodes that the cluster has removed. */
   readonly #lanes = new Set<Lane>();
   /** The requests that aren't settled, and those of them that pause after a failure. */
-  readonly #requests = new Set<PendingRequest>();
+  readonly #requests = new ChurnSet<PendingRequest>();
   readonly #paused = new Set<PendingRequest>();
   #ticker: NodeJS.Timeout | undefined;
   #tickedMs = 0;

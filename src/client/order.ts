@@ -1,3 +1,4 @@
+import { ChurnMap } from '../base/churn-map.ts';
 import type { PendingRequest } from './pending-request.ts';
 
 /** Successive requests for one name that use the same connection. */
@@ -15,7 +16,7 @@ export interface Place {
  * its own commands, so a request is held back only while an earlier one uses another connection.
  */
 export class Order {
-  readonly #lines = new Map<string, { first: Place; last: Place }>();
+  readonly #lines = new ChurnMap<string, { first: Place; last: Place }>();
   readonly #start: (request: PendingRequest) => void;
 
   /** @param start called for a request that was held back, when it is its turn */
