@@ -45,12 +45,15 @@ export interface Origin {
 
 /** The counterpart of a request that another node has sent. */
 class ReceivedRequest extends Request {
+  /** See `Request.specimen`. */
+  static first: ReceivedRequest | undefined;
   readonly received: PeerRequest;
   readonly id: number;
 
   constructor(received: PeerRequest, { commands }: PartitionContext, sender: UnloggedReplies) {
     const { work, id, sequence, ticket, late } = received;
     super(work, findCommand(work, commands), { sender, id, previousId: sequence.previousId });
+    ReceivedRequest.first ??= this;
     this.received = received;
     this.id = id;
     if (ticket !== undefined) this.allowWait(ticket);

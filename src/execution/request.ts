@@ -64,6 +64,11 @@ interface ErrorReporter {
 
 /** Work that a partition's leader runs exactly once, and its reply. */
 export class Request implements Waiter {
+  /**
+   * V8 fixes the size of a class's objects after the seventh. If the first six are gone by then, as
+   * on a node that was idle, it leaves no room for fields, and makes each request a hash table.
+   */
+  static readonly specimen: Request = new Request();
   /** The links of its chain. Only `Chain` changes them. */
   chain: Chain | undefined = undefined;
   previous: Request | undefined = undefined;
