@@ -63,6 +63,20 @@ test('the release of a chosen owner is not repeated in the background', async ()
   expect(received).not.toContain('KGET');
 });
 
+test('releases are written although the process exits right after a reply', async () => {
+  const { port, received } = await startNode({});
+  const program = `
+    const client = new (require('fencepost/client').FencepostClient)({ port: ${port} });
+    const acquire = (name) => client.acquire(name, { ttlMs: ${ttlMs}, waitMs: 60_000 });
+    Promise.all(['a', 'b'].map(acquire)).then(([first, second]) => {
+      process.on('exit', () => second.release());
+      first.release();
+      process.exit();
+    });`;
+  await promisify(execFile)(process.execPath, ['-e', program], { cwd: repositoryFolder() });
+  await expect.poll(() => received.filter((name) => name === 'KUNLOCK')).toHaveLength(2);
+});
+
 test('a release in the background does not keep the process alive', async () => {
   const { port, received } = await startNode({ KUNLOCK: '', KGET: '' });
   const program = `

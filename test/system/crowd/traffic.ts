@@ -24,15 +24,15 @@ export class Traffic {
   readonly #unanswered = new Set<Sent>();
   #failedCount = 0;
   readonly #rejected = new Set<string>();
-  readonly #send = Connection.prototype.send;
+  readonly #submit = Connection.prototype.submit;
   readonly #release = Lease.prototype.release;
 
   constructor() {
-    const [send, record] = [this.#send, this.#record.bind(this)];
-    Connection.prototype.send = function (this: Connection, ...args) {
-      const reply = send.apply(this, args);
-      record(args[0], this, reply);
-      return reply;
+    const [submit, record] = [this.#submit, this.#record.bind(this)];
+    Connection.prototype.submit = function (this: Connection, words, onReply, onFailure) {
+      const reply = new Promise((resolve, reject) => submit.call(this, words, resolve, reject));
+      record(words, this, reply);
+      reply.then(onReply, onFailure);
     };
     const [release, rejected] = [this.#release, this.#rejected];
     Lease.prototype.release = function (this: Lease, ...args) {
@@ -50,7 +50,7 @@ export class Traffic {
   }
 
   stop(): void {
-    Connection.prototype.send = this.#send;
+    Connection.prototype.submit = this.#submit;
     Lease.prototype.release = this.#release;
   }
 
