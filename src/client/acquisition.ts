@@ -126,7 +126,7 @@ export class Acquisition {
   }
 
   async #takeOver(previousOwner: string): Promise<Confirmation | Refusal> {
-    const grant = await this.#lease.replace(previousOwner);
+    const grant = await this.#lease.replace({ owner: previousOwner, isOwnerChosen: false });
     return grant ?? { kind: 'refusal', holder: undefined };
   }
 

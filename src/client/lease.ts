@@ -2,12 +2,13 @@ import type { Leftover } from './backlog.ts';
 import type { Words } from './command-keys.ts';
 import { ReplyError } from './errors.ts';
 import { isTemporary } from './failures.ts';
-import type { LaneName } from './lane.ts';
+import { type LaneName, patienceMsMax } from './lane.ts';
 import { lockInfoOf } from './lock-info.ts';
 import { closedError, type Nodes, replyMsDefault } from './nodes.ts';
 import { badOption } from './option-values.ts';
 import { generateOwner, ownerInTransit } from './owners.ts';
 import { type RequestOptions, Trace } from './pending-request.ts';
+import { pause } from './timers.ts';
 import type { Node } from './topology.ts';
 
 export interface LeaseOptions {
@@ -115,18 +116,31 @@ export class Lease implements Leftover {
     return { kind: 'grant', token, sentAtMs: this.#renewedMs };
   }
 
+  /** Waits briefly for an extension in flight, and then stops repeating it. */
+  async finishExtension(extension: Promise<void>): Promise<void> {
+    const ended = new AbortController();
+    void extension.then(() => ended.abort());
+    await pause(Math.min(patienceMsMax, this.#nodes.replyMsMax / 2), ended.signal);
+    this.trace.cancel(new Error('the lease was handed over'));
+  }
+
   /**
    * Begins this lease by replacing that of another owner, in one step.
    *
    * @returns undefined if that owner doesn't hold the lock
    */
-  async replace(previousOwner: string): Promise<Confirmation | undefined> {
-    const { names, owner, ttlMs, isOwnerChosen } = this.options;
+  async replace(
+    previous: Pick<LeaseOptions, 'owner' | 'isOwnerChosen'>,
+    sinceMs = performance.now(),
+  ): Promise<Confirmation | undefined> {
+    const { names, owner, ttlMs } = this.options;
     const [key] = names;
-    const { lane, trace } = this;
-    const sinceMs = performance.now();
+    const { trace } = this;
+    // A late copy could replace the next lease of a chosen owner.
+    const { isOwnerChosen } = previous;
+    const lane: LaneName = isOwnerChosen ? 'chosen' : 'main';
     const options = { key, limitMs: this.#nodes.replyMsMax, sinceMs, lane, names, trace };
-    const replacement = ['SET', key, owner, 'IFEQ', previousOwner, 'PX', ttlMs];
+    const replacement = ['SET', key, owner, 'IFEQ', previous.owner, 'PX', ttlMs];
     const set = await this.#nodes.request(replacement, {
       ...options,
       abandonsCopies: isOwnerChosen,
@@ -155,7 +169,7 @@ export class Lease implements Leftover {
       throw badOption("handOver can't be combined with shared, limit, minHoldMs or several names");
     }
     const owner = ownerInTransit(generateOwner(clientName));
-    return new Lease(this.#nodes, { ...this.options, owner, ttlMs });
+    return new Lease(this.#nodes, { ...this.options, owner, isOwnerChosen: false, ttlMs });
   }
 
   /**

@@ -12,6 +12,9 @@ import type { Copy, Outcome, PendingRequest } from './pending-request.ts';
 /** The server needs a finite time. A client that waits for longer than a day queues again. */
 export const queueMsMax = 86_400_000;
 
+/** A link with so many commands and waits is busy. */
+const busyCountMin = 8;
+
 /** An application's tests may replace the global ones, and commands must still be sent then. */
 const { setImmediate } = timers;
 const { nextTick } = process;
@@ -180,6 +183,7 @@ export class Link {
     if (copy.waitId === 0 || reply !== 'QUEUED') return this.#finish(copy, reply);
     copy.isQueued = true;
     this.#waits.set(copy.waitId, copy);
+    this.#flushSoon();
     if (!copy.request.isSettled) this.lane.host.noteQueued(copy.request);
   }
 
@@ -224,13 +228,17 @@ export class Link {
   }
 
   /**
-   * Replies cause most commands, and a write costs more than all else, so those of one read share
-   * one write. Other commands, such as the releases of a signal handler, are written at once.
+   * Replies cause most commands, and a write costs more than all else, so on a busy link those of
+   * one read share one write. Others, such as a signal handler's releases, are written at once.
    */
   #noteReply(): void {
     this.#state = 'replying';
     this.#silentMs = 0;
     if (this.#isBatching) return;
+    if (this.#unanswered.size + this.#waits.size < busyCountMin) {
+      if (this.lane.size + this.#waits.size > 0 || this.#isRetired) this.#flushSoon();
+      return;
+    }
     this.#isBatching = true;
     const write = this.connection.holdWrites();
     // A caller may release its lock and then exit without awaiting that.

@@ -41,6 +41,8 @@ export class Lock implements AsyncDisposable {
   #timer: NodeJS.Timeout | undefined;
   /** The extension in flight, which never rejects. */
   #extension: Promise<void> | undefined;
+  /** Set during a handover, whose result no caller has received yet. */
+  #cancelHandover: ((reason: unknown) => void) | undefined;
   /** Set once the lock was released or handed over. Resolves with whether it was still held. */
   #released: Promise<boolean> | undefined;
 
@@ -107,6 +109,7 @@ export class Lock implements AsyncDisposable {
 
   /** @internal Aborts the signal and stops extending the lock. */
   lose(reason: LossReason, cause?: unknown): void {
+    this.#cancelHandover?.(new LockLostError(this.name, reason, cause));
     if (this.#isOver) return;
     this.#publish('lose', { reason });
     this.#stop();
@@ -126,20 +129,33 @@ export class Lock implements AsyncDisposable {
   }
 
   async #passOn(transit: Lease): Promise<boolean> {
-    this.#stop();
+    const sinceMs = performance.now();
+    const cancellation = new AbortController();
+    const giveUp = (reason: unknown): void => {
+      cancellation.abort(reason);
+      this.#lease.giveUp(reason);
+      transit.giveUp(reason);
+    };
+    this.#cancelHandover = giveUp;
+    clearTimeout(this.#timer);
     this.#publish('release', {});
-    // The doctor would take an extension that arrives after the handover for a late one.
-    if (this.#extension !== undefined) await this.#extension;
     try {
-      const isHeld = (await transit.replace(this.owner)) !== undefined;
+      // The doctor would take an extension that arrives after the handover for a late one.
+      if (this.#extension !== undefined) await this.#lease.finishExtension(this.#extension);
+      cancellation.signal.throwIfAborted();
+      const { isOwnerChosen } = this.#lease.options;
+      const grant = await transit.replace({ owner: this.owner, isOwnerChosen }, sinceMs);
+      cancellation.signal.throwIfAborted();
       // A failed node may still have an acquisition of the old lease.
       const { links, hasLostCopy } = this.#lease.trace;
       if (links.length > 0 || hasLostCopy) this.#lease.giveUp(undefined);
-      return isHeld;
+      return grant !== undefined;
     } catch (failure) {
-      this.#lease.giveUp(failure);
-      transit.giveUp(failure);
+      giveUp(failure);
       throw failure;
+    } finally {
+      this.#cancelHandover = undefined;
+      this.#onEnd(this);
     }
   }
 

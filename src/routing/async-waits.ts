@@ -209,7 +209,7 @@ export class AsyncWaits {
     if (wait.call.isPlain && wait.refusal === undefined) this.#trying.set(place, wait);
     const run = wait.isBehind ? new Request({ kind: 'read-index' }) : wait.request;
     run.onDone((reply) => {
-      if (this.#trying.get(place) === wait) this.#trying.delete(place);
+      this.#endTry(wait);
       const mustWait = reply.kind === (wait.isBehind ? 'integer' : nilOf(wait.command).kind);
       if (!mustWait) return this.#finish(wait, reply);
       const refusal = this.#findRefusal(wait);
@@ -218,6 +218,12 @@ export class AsyncWaits {
       this.#join(wait);
     });
     this.#options.submit(wait.queue, run, this.#share);
+  }
+
+  /** Later waits for its key no longer have to stay behind it. */
+  #endTry(wait: AsyncWait): void {
+    const place = placeOf(wait.work.db, wait.call.keys[0] ?? '');
+    if (this.#trying.get(place) === wait) this.#trying.delete(place);
   }
 
   #findRefusal({ refusal }: AsyncWait): Reply | undefined {
@@ -265,6 +271,7 @@ export class AsyncWaits {
   #cancel(wait: AsyncWait): void {
     const nil = nilOf(wait.command);
     this.#unindex(wait);
+    this.#endTry(wait);
     wait.refusal = nil;
     wait.result = nil;
     if (wait.state !== 'trying') this.#finish(wait, nil);

@@ -68,13 +68,26 @@ test('releases are written although the process exits right after a reply', asyn
   const program = `
     const client = new (require('fencepost/client').FencepostClient)({ port: ${port} });
     const acquire = (name) => client.acquire(name, { ttlMs: ${ttlMs}, waitMs: 60_000 });
-    Promise.all(['a', 'b'].map(acquire)).then(([first, second]) => {
+    Promise.all([...'abcdefghijklmnop'].map(acquire)).then(([first, second]) => {
       process.on('exit', () => second.release());
       first.release();
       process.exit();
     });`;
   await promisify(execFile)(process.execPath, ['-e', program], { cwd: repositoryFolder() });
   await expect.poll(() => received.filter((name) => name === 'KUNLOCK')).toHaveLength(2);
+});
+
+test("a script's release is written although it kills itself right after a reply", async () => {
+  const { port, received } = await startNode({});
+  const program = `
+    const client = new (require('fencepost/client').FencepostClient)({ port: ${port} });
+    client.acquire('a', { ttlMs: ${ttlMs}, waitMs: 60_000 }).then((lock) => {
+      lock.release();
+      process.kill(process.pid, 'SIGKILL');
+    });`;
+  const run = promisify(execFile)(process.execPath, ['-e', program], { cwd: repositoryFolder() });
+  await expect(run).rejects.toMatchObject({ signal: 'SIGKILL' });
+  await expect.poll(() => received).toContain('KUNLOCK');
 });
 
 test('a release in the background does not keep the process alive', async () => {

@@ -133,6 +133,18 @@ describe('handOver', () => {
     expect(await witness.get('job')).toMatchObject({ owner: lock?.owner, token: lock?.token });
   });
 
+  test.for([{}, { owner: 'me' }])(
+    'close releases a lock with %j during its handover',
+    async (more) => {
+      const client = open();
+      const lock = await client.acquire('job', { ttlMs, ...more });
+      const handover = lock.handOver({ ttlMs }).catch((failure) => failure);
+      await client.close();
+      expect(await handover).toMatchObject({ reason: 'closed' });
+      await expect.poll(() => witness.get('job')).toBeNull();
+    },
+  );
+
   test('a lock that was forced is not handed over', async () => {
     const work = open().using('job', { ttlMs }, async (lock) => {
       await witness.force('job');

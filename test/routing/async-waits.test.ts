@@ -234,6 +234,12 @@ describe.each([
       expect(stateOf(cluster, 'a')).toBe('x +1');
     });
 
+    test('only if it must, so not behind a wait that was cancelled', () => {
+      const { cluster, client } = start();
+      talk(client, waitFor('b', 'x', 1), 'KUNLOCK b x', waitFor('b', 'y', 2), 'KLOCK b z 60000');
+      expect(stateOf(cluster, 'b')).toBe('y +0');
+    });
+
     test('only if it must, so a free permit is taken before the next command runs', () => {
       const { client } = start();
       const waits = [1, 2].map((id) => `${waitFor('b', `x${id}`, id)} LIMIT 2`);
