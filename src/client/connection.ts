@@ -294,7 +294,11 @@ export class Connection {
       else this.#redis.once('ready', resolve).once('end', fail);
     });
     const ready = this.#ready;
-    await this.#waitFor(() => ready);
+    await this.#waitFor(async () => {
+      await ready;
+      // ioredis ignores some errors in its handshake, even one that has closed the connection.
+      if (!this.isOpen) throw new Error(CLOSED);
+    });
   }
 
   /** Returns the reply. Rejects with a `ReplyError`, or another error if the connection fails. */

@@ -256,6 +256,11 @@ const limitRows: Readonly<Record<string, readonly (readonly string[])[]>> = {
       refused,
     ],
     [
+      "The number of waits with `ASYNC`, including those whose results `KPOLL` hasn't returned yet",
+      `${count(limits.asyncWaitCountMax)} per connection`,
+      'The client gets an error if the lock is taken.',
+    ],
+    [
       'The number of keys that a command such as `BLPOP` can wait on',
       count(limits.waitedKeyCountMax),
       refused,
