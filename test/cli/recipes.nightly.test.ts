@@ -107,7 +107,7 @@ test('leader: a candidate leads until it resigns, and others can see it', async 
   await runScript(elect + resign, { locks, scheduler, console: output });
   expect(events.filter((event) => event !== 'no leader')).toEqual([
     'number',
-    expect.stringContaining(`:${process.pid}:`),
+    'http://10.0.0.7:8080',
     'stopped',
   ]);
 });
