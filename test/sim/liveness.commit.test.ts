@@ -15,6 +15,8 @@ function probeWithLag(lagTicks: number): Promise<void> {
     pipelines: { finish: () => undefined },
     probeKeys: () => [],
     stopClients: () => undefined,
+    scheduler: { nowMicros: 0 },
+    asyncWaits: { settle: () => undefined },
   };
   return probe(world as unknown as World, (ms) => {
     group.committedIndex += ms;
