@@ -220,7 +220,7 @@ export class AsyncWaits {
     this.#options.submit(wait.queue, run, this.#share);
   }
 
-  /** Later waits for its key no longer have to stay behind it. */
+  /** Lets later waits for the same key have a first run again. */
   #endTry(wait: AsyncWait): void {
     const place = placeOf(wait.work.db, wait.call.keys[0] ?? '');
     if (this.#trying.get(place) === wait) this.#trying.delete(place);

@@ -195,6 +195,8 @@ function tellLeader(request: Request, keys: readonly ByteString[], share?: Share
   const { work } = request;
   assert(work.kind === 'command', 'only commands wait');
   const end = new Request({ kind: 'end-wait', requestId: work.requestId, db: work.db, keys });
+  // In a connection's chain, the end isn't repeated after a later request has run, so it can fail.
+  if (share !== undefined) end.onDone(({ kind }) => kind === 'error' && tellLeader(request, keys));
   queueOf(request).submit(end, share);
 }
 

@@ -18,6 +18,14 @@ export const asyncWaitMutants: readonly Mutant[] = [
     from: 'this.#withdraw(wait.request, this.#share);',
     to: ';',
   }),
+  {
+    ...mutant('failed-cancel-forgotten', "a cancellation that a leader has lost isn't repeated", {
+      file: 'src/routing/client-waits.ts',
+      from: "kind === 'error' && tellLeader(request, keys)",
+      to: 'kind',
+    }),
+    seed: 812000001,
+  },
   mutant('cancelled-try-joins', 'a wait that is cancelled in its first run still joins', {
     file,
     from: 'wait.refusal = nil;',
