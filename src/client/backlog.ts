@@ -22,7 +22,7 @@ export class Backlog {
   readonly #onPause: () => void;
   #timer: NodeJS.Timeout | undefined;
   #isRunning = false;
-  #isClosing = false;
+  #state: 'open' | 'closing' | 'stopped' = 'open';
 
   /** @param onPause must end whatever keeps the process alive, so that it can exit in the pause */
   constructor(onPause: () => void) {
@@ -30,16 +30,22 @@ export class Backlog {
   }
 
   add(leftover: Leftover): void {
+    if (this.#state === 'stopped') return;
     if (this.#leftovers.size < leftoverCountMax) this.#leftovers.add(leftover);
-    if (this.#isClosing) this.close();
+    if (this.#state === 'closing') this.close();
     else if (!this.#isRunning) this.#timer ??= setTimeout(() => void this.#run(), pauseMs).unref();
   }
 
   /** Tries each release for the last time. */
   close(): void {
-    this.#isClosing = true;
+    this.#state = 'closing';
     clearTimeout(this.#timer);
     void this.#try(Number.POSITIVE_INFINITY); // It never rejects.
+  }
+
+  /** Ignores further releases, because the client can't send them anymore. */
+  stop(): void {
+    this.#state = 'stopped';
   }
 
   async #run(): Promise<void> {
@@ -60,7 +66,7 @@ export class Backlog {
       if (attempts.length >= count) break;
       this.#leftovers.delete(leftover);
       const onFailure = (failure: unknown): boolean => {
-        if (isTemporary(failure) && !this.#isClosing) this.add(leftover);
+        if (isTemporary(failure) && this.#state === 'open') this.add(leftover);
         return !isTemporary(failure);
       };
       attempts.push(leftover.releaseIfHeld().then(() => true, onFailure));

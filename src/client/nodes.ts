@@ -166,6 +166,7 @@ export class Nodes {
       });
     }
     this.#state = 'closed';
+    this.backlog.stop();
     for (const request of [...this.#requests].reverse()) request.fail(reason);
     for (const lane of this.#lanes) for (const link of lane.links) link.close();
     clearInterval(this.#ticker);

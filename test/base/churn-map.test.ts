@@ -1,6 +1,6 @@
 import { deepEqual, equal } from 'node:assert/strict';
 import { expect, test } from 'vitest';
-import { ChurnMap } from '../../src/base/churn-map.ts';
+import { ChurnMap, ChurnSet } from '../../src/base/churn-map.ts';
 import { Prng } from '../harness/prng.ts';
 import { seedOf } from '../seed.ts';
 
@@ -30,4 +30,15 @@ test('a ChurnMap behaves like a Map', () => {
   }
   churned.clear();
   expect(churned.size).toBe(0);
+});
+
+test('a ChurnSet keeps the order of its items through its copies', () => {
+  const set = new ChurnSet<number>();
+  for (let item = 0; item < 1_000; item += 1) {
+    set.add(item);
+    expect(set.delete(item - 3)).toBe(item >= 3);
+  }
+  expect([set.size, ...set]).toEqual([3, 997, 998, 999]);
+  set.clear();
+  expect([...set]).toEqual([]);
 });

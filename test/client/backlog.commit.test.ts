@@ -3,6 +3,7 @@ import { once } from 'node:events';
 import { createServer } from 'node:net';
 import { promisify } from 'node:util';
 import { expect, onTestFinished, test } from 'vitest';
+import { Backlog } from '../../src/client/backlog.ts';
 import { FencepostClient } from '../../src/index.ts';
 import { array, bulk, encodeReply, integer } from '../../src/resp/reply.ts';
 import { addressOf } from '../../src/server/listener.ts';
@@ -61,6 +62,18 @@ test('the release of a chosen owner is not repeated in the background', async ()
   await expect(lock.release()).rejects.toThrow();
   await client.close();
   expect(received).not.toContain('KGET');
+});
+
+test('a closing client tries each release once more, and a closed one tries none', () => {
+  const backlog = new Backlog(() => {});
+  const tried: string[] = [];
+  const add = (name: string) => backlog.add({ releaseIfHeld: async () => tried.push(name) });
+  add('before');
+  backlog.close();
+  add('during');
+  backlog.stop();
+  add('after');
+  expect(tried).toEqual(['before', 'during']);
 });
 
 test('releases are written although the process exits right after a reply', async () => {
