@@ -15,6 +15,9 @@ export const queueMsMax = 86_400_000;
 /** A link with so many commands and waits is busy. */
 const busyCountMin = 8;
 
+/** How long a closed client's socket stays open for its releases. It keeps no process alive. */
+const lingerMs = 10_000;
+
 /** An application's tests may replace the global ones, and commands must still be sent then. */
 const { setImmediate } = timers;
 const { nextTick } = process;
@@ -168,6 +171,20 @@ export class Link {
   close(reason = new Error('the client closed the connection')): void {
     this.connection.close(reason);
     this.#end(reason, false);
+  }
+
+  /**
+   * Closes for the client's end. Closing a socket with replies on the way resets it, and the node
+   * would then lose the releases that it hasn't read, so a busy node gets more time for those.
+   */
+  leave(): void {
+    const hasReleases = [...this.#unanswered].some(({ request }) => request.options.isRelease);
+    if (!hasReleases || !this.isReplying) return this.close();
+    this.#state = 'closed';
+    this.#unanswered.clear();
+    this.#waits.clear();
+    this.connection.endOutput();
+    setTimeout(() => this.connection.close(), lingerMs).unref();
   }
 
   /** The oldest first, so that waits keep their order on the next connection. */

@@ -168,7 +168,7 @@ export class Nodes {
     this.#state = 'closed';
     this.backlog.stop();
     for (const request of [...this.#requests].reverse()) request.fail(reason);
-    for (const lane of this.#lanes) for (const link of lane.links) link.close();
+    for (const lane of this.#lanes) for (const link of lane.links) link.leave();
     clearInterval(this.#ticker);
   }
 

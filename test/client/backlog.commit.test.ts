@@ -76,6 +76,31 @@ test('a closing client tries each release once more, and a closed one tries none
   expect(tried).toEqual(['before', 'during']);
 });
 
+test('a busy node can still read the releases after the client has closed', async () => {
+  let input = '';
+  const server = createServer({ allowHalfOpen: true });
+  await once(server.listen(0, '127.0.0.1'), 'listening');
+  onTestFinished(() => void server.close());
+  const client = new FencepostClient({ port: addressOf(server).port });
+  const acquired = client.acquire('job', { ttlMs, waitMs: 60_000 });
+  const [socket] = await once(server, 'connection');
+  socket.on('data', (bytes: Buffer) => {
+    input += bytes;
+    if (input.includes('KUNLOCK')) return;
+    for (const _ of String(bytes).matchAll(/\*\d+\r\n/g)) socket.write(':1\r\n');
+  });
+  const released = (await acquired).release().catch(() => 'rejected');
+  await Promise.all([client.close(), once(socket, 'end')]);
+  expect(await released).toBe('rejected');
+  // A closed socket would answer the first reply with a reset, so that later ones fail.
+  socket.on('error', () => {});
+  for (let count = 0; count < 20; count += 1) {
+    await promisify(socket.write).call(socket, count === 0 ? ':' : '1');
+    await new Promise(setImmediate);
+  }
+  socket.destroy();
+});
+
 test('releases are written although the process exits right after a reply', async () => {
   const { port, received } = await startNode({});
   const program = `

@@ -24,6 +24,7 @@ export const asyncWaitMutants: readonly Mutant[] = [
       from: "kind === 'error' && tellLeader(request, keys)",
       to: 'kind',
     }),
+    nodes: undefined,
     seed: 812000001,
   },
   mutant('cancelled-try-joins', 'a wait that is cancelled in its first run still joins', {

@@ -53,7 +53,7 @@ export interface Mutant {
   /** The simulator by default. */
   readonly catcher?: Catcher;
   /** The number of simulated nodes. By default, it depends on the seed. */
-  readonly nodes?: number;
+  readonly nodes?: number | undefined;
   /** For the comparison: runs only the clients whose name contains this text. */
   readonly client?: string;
   /** Faults and clients that the bug needs. Seeds without them are skipped. */
