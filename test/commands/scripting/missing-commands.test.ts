@@ -1,4 +1,5 @@
 import { expect, test } from 'vitest';
+import { limits } from '../../../src/base/limits.ts';
 import { shownReply } from '../../harness/small-client.ts';
 import { openSingle } from '../../harness/small-cluster.ts';
 
@@ -30,7 +31,35 @@ test.each([
   expect(outcomeOf(rest)).toEqual(['error', 0]);
 });
 
+const longValue = `string.rep('x', ${limits.valueBytesMax + 1})`;
+
 test.each([
+  `redis.call('set', 'other', ${longValue})`,
+  `return redis.pcall('set', 'other', ${longValue})`,
+  `redis.call('setrange', 'other', ${limits.valueBytesMax}, 'x')`,
+  `redis.call('set', string.rep('k', ${limits.keyBytesMax + 1}), 1)`,
+  `redis.call('sadd', 'set', string.rep('m', ${limits.keyBytesMax + 1}))`,
+  `redis.call('hrandfield', 'lock', -${limits.elementCountMax + 1})`,
+  'local function dive(n) return n == 0 and 0 or 1 + dive(n - 1) end dive(1000)',
+])('a script that ends on a limit that Redis lacks is undone: %s', (rest) => {
+  expect(outcomeOf(rest)).toEqual(['error', 0]);
+});
+
+test('a script that ends on the limit of a collection or on max-ttl is undone', () => {
+  const client = openSingle();
+  client.node.cluster.ttlMsMax = 60_000;
+  const elements = Array<string>(limits.elementCountMax / 10).fill('x');
+  for (let count = 0; count < 10; count += 1) client.ask('RPUSH', 'log', ...elements);
+  for (const rest of ["redis.call('rpush', 'log', 'me')", "redis.call('expire', 'lock', 61)"]) {
+    expect(client.ask('EVAL', `${take} ${rest}`, '0').kind).toBe('error');
+    expect(shownReply(client.ask('EXISTS', 'lock'))).toBe(0);
+  }
+});
+
+test.each([
+  [`redis.pcall('set', 'other', ${longValue}) return 1`, 'integer'],
+  ["redis.call('incr', 'lock')", 'error'],
+  ["redis.call('set', 'other', 1, 'px', 0)", 'error'],
   [`redis.pcall(${missing}) return redis.call('pexpire', 'lock', 1000)`, 'integer'],
   [`pcall(redis.call, ${missing}) return 1`, 'integer'],
   [`redis.pcall(${missing}) error('busy')`, 'error'],
