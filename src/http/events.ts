@@ -54,7 +54,9 @@ export function addEventRoute(app: App, backend: () => Backend, admission: Admis
     }
     // Heartbeats keep the connection active, unless the client has stopped reading and the buffers
     // are full. Node.js then closes it.
-    c.env.incoming.socket.setTimeout(limits.httpEventTimeoutMs);
+    const socket = c.env.incoming.socket.setTimeout(limits.httpEventTimeoutMs);
+    // A proxy may use the socket for another client's request next.
+    c.env.outgoing.once('finish', () => socket.setTimeout(0));
     const connections: Connection[] = [];
     const open = (onMessage?: (message: unknown) => void): Connection => {
       const connection = connect(c, backend(), { onMessage });

@@ -1,4 +1,7 @@
+import { once } from 'node:events';
+import { Agent, request } from 'node:http';
 import { afterAll, beforeAll, expect, test } from 'vitest';
+import { limits } from '../../src/base/limits.ts';
 import { Connection } from '../harness/connection.ts';
 import { eventually } from '../harness/eventually.ts';
 import { expectRealTimeBelow } from '../harness/real-time.ts';
@@ -136,6 +139,25 @@ test('with more locks than a stream remembers, every grant is sent or counted', 
   }
   expect(names.size).toBeGreaterThanOrEqual(2_000 - missedCount);
   end.abort();
+});
+
+test("a stream's timeout doesn't cut the next request on its socket", {
+  tags: 'nightly',
+}, async () => {
+  await client.send('ACL', 'SETUSER', 'deaf', 'on', 'nopass', '~*', '+@all', '-@pubsub');
+  await client.send('KLOCK', 'taken', 'ann', '600000');
+  const agent = new Agent({ keepAlive: true, maxSockets: 1 });
+  const send = async (path: string, options: object, body?: object) => {
+    const sent = request(`${http.url}${path}`, { agent, ...options }).end(JSON.stringify(body));
+    const [response] = await once(sent, 'response');
+    await once(response.resume(), 'end');
+    return [response.statusCode, sent.reusedSocket];
+  };
+  expect(await send('/v1/events', { auth: 'deaf:' })).toEqual([403, false]);
+  const put = { method: 'PUT', headers: { 'content-type': 'application/json' } };
+  const wait = { owner: 'bob', ttlMs: 1_000, waitMs: limits.httpEventTimeoutMs + 2_000 };
+  expect(await send('/v1/locks/taken', put, wait)).toEqual([409, true]);
+  agent.destroy();
 });
 
 test('a graceful stop ends streams and requests that wait', async () => {
