@@ -14,6 +14,12 @@ if (Number(node.split('.')[0]) < 20) {
   process.exit(1);
 }
 
+// glibc can lose the wake-up of a thread (its bug 25847). A job then stays in the thread pool's
+// queue until the next one arrives, so the program could hang while it loads or opens its data.
+import('node:crypto').then(({ randomBytes }) => {
+  setInterval(() => randomBytes(1, () => {}), 1000).unref();
+});
+
 // The build has no types, so the type checker must not follow this path.
 const program = '../dist/cli/main.js';
 
