@@ -79,6 +79,8 @@ export class Replies {
   #queuedTextBytes = 0;
   #blocked = false;
   #overflowed = false;
+  /** Set once the socket is gone: the requests that `clear` has to cancel for lack of a reply. */
+  #discarded: Request[] | undefined;
   /** Maximum size of the replies and messages. If they exceed it, the connection must be closed. */
   bytesMax: number;
 
@@ -213,6 +215,7 @@ export class Replies {
       } else if (item.isDone) {
         text += this.#encode(item.reply, this.#headProtocol);
         item.noteWritten();
+        if (item.mayWait || item.onDiscard !== undefined) this.#discarded?.push(item);
       } else {
         item.onDone(this.#onWritable);
         if (item.isOpenWait) text += this.#takeMessagesBehindWaits();
@@ -234,9 +237,19 @@ export class Replies {
     this.#onWritable();
   }
 
+  /**
+   * Writes nothing from now on. The locks of discarded replies stay until `clear`, so that the
+   * connection's later requests don't run without them.
+   */
+  discardAll(): void {
+    this.#discarded = [];
+    this.unblock();
+  }
+
   /** Discards all output when the connection closes. */
   clear(): void {
-    const requests = this.#queue.filter((item) => item instanceof Request);
+    const queued = this.#queue.filter((item) => item instanceof Request);
+    const requests = [...(this.#discarded?.splice(0) ?? []), ...queued];
     this.#queue = [];
     this.#head = 0;
     this.#tail = 0;
@@ -282,6 +295,7 @@ export class Replies {
   }
 
   #write(text: ByteString): void {
+    if (this.#discarded !== undefined) return;
     const hasRoom = this.#socket.write(text);
     this.#onWritten(text.length);
     this.#blocked = !hasRoom && this.#socket.unsentBytes > this.#limits.outputPauseBytes;

@@ -29,9 +29,9 @@ export function connectStream(
   stream.on('drain', () => connection.drained());
   stream.on('error', (failure) => {
     connection.hasTimedOut = isTimeout(failure);
-    connection.close('connection error');
+    connection.loseSocket('connection error');
   });
-  stream.on('close', () => connection.close('closed by the client'));
+  stream.on('close', () => connection.loseSocket('closed by the client'));
   return connection;
 }
 

@@ -372,8 +372,9 @@ describe('a session', () => {
     client.send('SET k v\r\nSUBSCRIBE a\r\n');
     while (server.subscriptions.receiverCount('a') === 0) await turn();
     client.stream.destroy(new Error('reset by peer'));
-    while (server.registry.size > 0) await turn();
+    await rest(3);
     server.commit();
+    while (server.registry.size > 0) await turn();
     expect(server.subscriptions.receiverCount('a')).toBe(0);
     expect(server.keyspace.find(0, 'k')?.value).toBe('v');
   });

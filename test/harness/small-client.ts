@@ -122,7 +122,7 @@ export class Client {
   }
 
   close(): void {
-    this.connection.close('closed by the client');
+    this.connection.loseSocket('closed by the client');
   }
 
   #note(request: Request): void {

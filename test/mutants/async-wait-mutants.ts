@@ -42,6 +42,11 @@ export const asyncWaitMutants: readonly Mutant[] = [
     from: 'answer.onDiscard = () => this.#discard(wait);',
     to: ';',
   }),
+  mutant('discarded-grant-kept', 'a lock stays although a reset has discarded its grant', {
+    file: 'src/connection/replies.ts',
+    from: 'this.#discarded?.push(item);',
+    to: ';',
+  }),
   mutant('unwritten-poll-kept', "the grants in an unwritten reply to KPOLL aren't released", {
     file,
     from: 'request.onDiscard = () => {',

@@ -13,6 +13,11 @@ export const connectionMutants: readonly Mutant[] = [
       'this.share.hasInputEnded = true; ' +
       "if (this.share.hasOpenWait) this.close('closed by the client');",
   }),
+  mutant('reset-drops-requests', "a reset drops the requests that haven't started", 3, {
+    file: 'src/connection/connection.ts',
+    from: 'isIdle || this.#isSuspended()',
+    to: 'true',
+  }),
   mutant('half-close-cancels', 'a half-close loses the element that a wait has just got', 3, {
     file: 'src/routing/client-waits.ts',
     from: '(mayBeGone && isLock)',

@@ -250,7 +250,7 @@ describe('KLOCK with WAIT', () => {
     };
     node.turn.enqueueSlow({ isQueued: false, work });
     node.turn.runWaiting();
-    outcomes[0]?.client.close();
+    outcomes[0]?.client.connection.close('closed by a command');
     // The request and its cancellation reach the leader in one turn.
     const { packets } = cluster.link(2, 1);
     expect(packets.map(({ kind }) => kind)).toEqual(['request', 'request']);

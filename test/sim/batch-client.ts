@@ -24,7 +24,8 @@ const getsItsReply = 'a command that took effect gets its reply while its client
 
 /**
  * Sends a batch of requests on a new connection and then half-closes it, as `nc -N` does. Each
- * batch has its own keys, so all its replies are known in advance. Some batches are read slowly.
+ * batch has its own keys, so all its replies are known in advance. Some batches are read slowly,
+ * and some clients exit without reading.
  */
 export class BatchClient {
   readonly #options: BatchClientOptions;
@@ -77,6 +78,15 @@ export class BatchClient {
     }
     if (this.#race !== undefined) this.#pushAround(this.#race);
     socket?.halfClose();
+    if (prng.oneIn(4))
+      scheduler.after(prng.below(prng.pick([5_000, 500_000])), () => this.#exit(id));
+  }
+
+  /** The node must still run the requests that it has read; `SimSocket` checks that. */
+  #exit(connectionId: number): void {
+    if (this.#connection.id !== connectionId) return;
+    this.#connection.disconnect();
+    this.start();
   }
 
   /** Commands that may wait but needn't, among others that show their order. */

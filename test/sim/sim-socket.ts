@@ -72,6 +72,9 @@ interface Written {
 const windowsBytes = [256, 4_096, 65_536];
 const splitOneIn = 8;
 
+/** Marks a request that may wait, and so cancels the later ones when its socket is lost. */
+const waitWord = /^(WAIT|B(L|R|Z)[A-Z]+)$/;
+
 /**
  * A TCP connection between a client and the production `Connection`. Requests travel as bytes,
  * which are split and joined at random. Replies fill a bounded buffer until the client reads them.
@@ -103,6 +106,12 @@ export class SimSocket implements Socket {
   #onSent: (() => void) | undefined;
   #isClosedByNode = false;
   #isClosedByClient = false;
+  /** The bytes that the node has read, and the ends of the requests that it hasn't dispatched. */
+  #takenBytes = 0;
+  #sentBytes = 0;
+  readonly #undispatchedEnds: number[] = [];
+  /** Set by a reset, unless the node was closing the connection, or a request may have waited. */
+  #mustDispatch = false;
 
   constructor(options: SimSocketOptions) {
     this.#options = options;
@@ -126,6 +135,8 @@ export class SimSocket implements Socket {
     onSent?.(request);
     this.#unanswered.push(request);
     const text = requestOf(args);
+    this.#sentBytes += text.length;
+    this.#undispatchedEnds.push(this.#sentBytes);
     const cut = prng.oneIn(splitOneIn) ? prng.below(text.length) : 0;
     if (cut > 0) {
       this.#transmit(text.slice(0, cut));
@@ -226,6 +237,7 @@ export class SimSocket implements Socket {
   /** Called with the reason after `destroy`. */
   closed(reason: CloseReason): void {
     if (!this.#isClosedByClient) this.#options.events.closing?.(reason);
+    if (this.#mustDispatch && reason === 'connection error') this.#checkDispatched();
   }
 
   /** Called before the node dispatches a request, which it may do more than once. */
@@ -236,6 +248,7 @@ export class SimSocket implements Socket {
     const isSame = request?.args.every((arg, at) => arg === args[at]) === true;
     check(isSame, 'a node reads the requests that were sent', () => args.join(' '));
     this.#readCount += 1;
+    this.#undispatchedEnds.shift();
     request.readAtMicros = this.#options.scheduler.nowMicros;
     request.pauses = this.#process?.pauses ?? [];
     request.socketPauses = this.#pauses;
@@ -286,6 +299,7 @@ export class SimSocket implements Socket {
     if (this.#input !== '') {
       const bytes = Buffer.from(this.#input, 'latin1');
       this.#input = '';
+      this.#takenBytes += bytes.length;
       this.#connection?.read(bytes, bytes.length);
     }
     if (this.#inputState !== 'ending' || this.#isPaused) return;
@@ -304,7 +318,18 @@ export class SimSocket implements Socket {
   #reset(): void {
     this.#input = '';
     this.#noteHangUp();
-    this.#process?.deliver(() => this.#connection?.close('connection error'));
+    this.#process?.deliver(() => {
+      const mayWait = this.#unanswered.some(({ args }) => args.some((arg) => waitWord.test(arg)));
+      this.#mustDispatch ||= this.#connection?.closing === false && !mayWait;
+      this.#connection?.loseSocket('connection error');
+    });
+  }
+
+  #checkDispatched(): void {
+    const [end = Number.POSITIVE_INFINITY] = this.#undispatchedEnds;
+    check(end > this.#takenBytes, 'a request that a node has read runs after a reset', () => {
+      return this.#unanswered[this.#readCount]?.args.join(' ') ?? '';
+    });
   }
 
   /** Finds the request of a reply, and returns the function that passes the reply to the client. */
