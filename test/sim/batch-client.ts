@@ -18,6 +18,7 @@ export const batchCountMax = 100;
 /** More than a receipt can hold. The buffers of simulated links are scaled to this size. */
 const largeBytes = 5_000;
 const largeOneIn = 12;
+const exitMicros = [2_000, 10_000, 50_000];
 const settleMicros = 2_000_000;
 
 const getsItsReply = 'a command that took effect gets its reply while its client still reads';
@@ -68,7 +69,8 @@ export class BatchClient {
     this.#tag = `{batch:${this.#options.id}}${id}`;
     this.#sentAtMicros = scheduler.nowMicros;
     this.#isDisturbed = false;
-    const lines = prng.oneIn(largeOneIn) ? this.#drawLarge() : this.#drawSmall();
+    const isLarge = prng.oneIn(largeOneIn);
+    const lines = isLarge ? this.#drawLarge() : this.#drawSmall();
     this.#unanswered = [...cleanUp, ...lines];
     this.#race = prng.oneIn(3) ? { key: this.#newKey(), isPushed: false } : undefined;
     if (this.#race !== undefined) this.#unanswered.push([['BLPOP', this.#race.key, '0']]);
@@ -78,8 +80,9 @@ export class BatchClient {
     }
     if (this.#race !== undefined) this.#pushAround(this.#race);
     socket?.halfClose();
-    if (prng.oneIn(4))
-      scheduler.after(prng.below(prng.pick([5_000, 500_000])), () => this.#exit(id));
+    // Mostly large batches leave requests that the node has read, but not started.
+    if (prng.oneIn(isLarge ? 2 : 8))
+      scheduler.after(prng.below(prng.pick(exitMicros)), () => this.#exit(id));
   }
 
   /** The node must still run the requests that it has read; `SimSocket` checks that. */
