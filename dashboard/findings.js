@@ -102,7 +102,7 @@ function Group({ group, lockName }) {
   const { verdict, events } = storyOf(group);
   const counts = [
     plural(group.count, 'time'),
-    overlaps > 0 && `${count(overlaps)} with two holders at once`,
+    overlaps > 0 && `${count(overlaps)} after another client got the lock`,
     guarded > 0 && `${count(guarded)} stopped by the guard`,
     `last at ${time(group.lastMs)}`,
   ];
@@ -138,7 +138,7 @@ function Group({ group, lockName }) {
 }
 
 /**
- * Splits a message into its first sentence, which says who is at fault and for what, and the rest.
+ * Splits a message into its first sentence, which says which client did what, and the rest.
  * Leaves out the key at its start, which the server shortens with dots if it is long.
  *
  * @param {FindingGroup} group

@@ -52,7 +52,7 @@ Exit codes:
       cluster pre-stop: the majority still needs the node
   4   check: Redis runs commands that Fencepost lacks
   5   check: the statistics of Redis are unavailable, empty or partial
-  6   doctor: two holders overlapped, or a lock was taken away
+  6   doctor: a late holder had a successor, or a lock was taken away
   7   import: keys were skipped, or no key matches
   64  an argument or a setting is invalid, or the other nodes refuse the data folder
   69  no reply from the server

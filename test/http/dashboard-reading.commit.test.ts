@@ -75,7 +75,7 @@ describe.skipIf(lacksChromium())('an operator reads the dashboard on a phone', (
     await open('/');
     await expect.poll(() => texts('summary .sentence')).toHaveLength(3);
     for (const text of await texts('summary .sentence')) {
-      expect(text).toMatch(/^\S+ \(127\S+ is at fault for ending the lease of \S+ \S+\.$/);
+      expect(text).toMatch(/^\S+ \(127\S+ released the lock of .+ had ended\.$/);
     }
     const hiddenWidths = await page.$$eval('summary .sentence', (all) =>
       all.map((each) => each.scrollWidth - each.clientWidth),

@@ -83,7 +83,7 @@ function verdictOf(groups: readonly FindingGroup[]): string {
   const verdict =
     seriousCount === 0
       ? 'none serious'
-      : `${seriousCount} serious: two holders overlapped, or a lock was taken away`;
+      : `${seriousCount} serious: a late holder had a successor, or a lock was taken away`;
   return `${plural(groups.length, 'group')} of findings, ${verdict}. See docs/doctor.md.`;
 }
 
@@ -91,7 +91,7 @@ function formatGroup(group: FindingGroup, nowMs: number): string {
   const { kind, pattern, serious, count, overlaps, guarded, firstMs, lastMs, db } = group;
   const counts = [
     plural(count, 'time'),
-    overlaps > 0 && `${formatCount(overlaps)} with two holders at once`,
+    overlaps > 0 && `${formatCount(overlaps)} after another client got the lock`,
     guarded > 0 && `${formatCount(guarded)} stopped by the guard`,
   ];
   const first = count > 1 ? `, first at ${formatTime(firstMs)}` : '';

@@ -19,7 +19,7 @@ import { looksRandom } from './random-owners.ts';
 import type { RecentRequests } from './recent-requests.ts';
 import { Reporter } from './reporter.ts';
 import type { StuckLocks } from './stuck-locks.ts';
-import { findSuspicion, type Suspicion } from './suspicion.ts';
+import { findSuspicion, type Suspicion, suspicionOfNamed } from './suspicion.ts';
 import type { RedlockReport } from './wording.ts';
 
 /*
@@ -576,7 +576,7 @@ export class Examination {
     if (intent === 'acquire') return this.#report.retried(lapse);
     // Several lapses of a key can have the same owner, but the request is lapsed only once.
     if (this.#report.hasJudged(lapse.lease.key)) return;
-    this.#report.lapsed({ lapse, isProven: !lapse.hasCommonOwner }, intent);
+    this.#report.lapsed(suspicionOfNamed(lapse), intent);
   }
 
   /** False also if encounters were dropped: a key that the request has freed would seem missed. */

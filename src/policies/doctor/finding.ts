@@ -24,7 +24,7 @@ export type Finding = StoredFields & Evidence;
 /** The fields that a group sums up or ranks by. Logs and peers rely on these names. */
 export interface Evidence {
   readonly kind: FindingKind;
-  /** The client at fault. */
+  /** The client whose request the finding describes. */
   readonly client: Client;
   /** Unix time. */
   readonly atMs: number;
@@ -33,12 +33,14 @@ export interface Evidence {
    * findings.
    */
   readonly lateMs: number;
-  /** Whether it is proven that two clients relied on the lock at the same time. */
+  /** Whether a holder used its ended lease after another client had taken the lock. */
   readonly isOverlap: boolean;
   /** Whether the guard blocked the change. */
   readonly isGuarded: boolean;
   /** Set if a correct program could have sent the same requests. */
   readonly isPossible?: boolean;
+  /** Set if its lease was stored without a condition; see `isPlainValue` in `owners.ts`. */
+  readonly isPlainValue?: boolean;
   /** Set if it proves an earlier finding that was only possible, so that it isn't counted again. */
   readonly isRepeated?: boolean;
   /** Set if the guard would have prevented it, on keys that suit the guard. */
@@ -69,9 +71,17 @@ export interface DoctorEvent {
   readonly blocked: Pick<Finding, 'db' | 'key' | 'client'> | undefined;
 }
 
-/** Returns whether it is proven that two holders overlapped, or that a lock was taken away. */
+/** Returns whether a holder was late after another had got the lock, or lost it to a client. */
 export function isSerious({ kind, isOverlap, isGuarded, isPossible }: Finding): boolean {
   return isOverlap || (kind === 'lock-taken-away' && !isGuarded && isPossible !== true);
+}
+
+/**
+ * Returns whether a finding suspects that a lock didn't exclude its clients. Threads that share an
+ * owner look like a Redlock library without a quorum all day, and are merely refused.
+ */
+export function isSuspicion({ kind, isPossible, isPlainValue }: Finding): boolean {
+  return isPossible === true && isPlainValue !== true && kind !== 'redlock-without-quorum';
 }
 
 /** Returns whether one owner has asked for a lock through several nodes, and has got no votes. */

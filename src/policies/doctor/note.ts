@@ -148,6 +148,7 @@ const evidenceChecks: Readonly<Record<keyof Evidence, Check>> = {
   isOverlap: flag,
   isGuarded: flag,
   isPossible: optional(flag),
+  isPlainValue: optional(flag),
   isRepeated: optional(flag),
   fitsGuard: optional(flag),
 };

@@ -10,7 +10,8 @@ import { type Finding, type FindingFields, type FindingKind, findingOf } from '.
 import { findHandover, weightMax, withHandovers } from './habits.ts';
 import type { Lapse } from './lapses.ts';
 import type { Ending, LapseUpdate, Note, Victim } from './note.ts';
-import { isExclusive, looksLikeData } from './owners.ts';
+import { isExclusive, isPlainValue, looksLikeData } from './owners.ts';
+import { looksRandom } from './random-owners.ts';
 import type { Suspicion } from './suspicion.ts';
 import {
   type Action,
@@ -305,17 +306,21 @@ export class Reporter {
 
   #lapsedRequest({ lapse, isProven }: Suspicion, action: Action): LapsedRequest {
     const { sender, arrivalMs } = this.#request;
-    return { sender, action, lapse, atMs: arrivalMs, isProven };
+    const namesOwner = this.#request.names(lapse.owners.filter(looksRandom)) || isProven;
+    return { sender, action, lapse, atMs: arrivalMs, namesOwner };
   }
 
   #finding(
     kind: FindingKind,
-    { db, key }: Subject,
+    lease: Lease,
     story: Story,
     details: Partial<FindingFields>,
   ): Finding {
     const { sender, state } = this.#request;
-    return findingOf({ kind, db, key, client: sender, atMs: state.wallMs, ...details }, story);
+    const { db, key } = lease;
+    const facts = { kind, db, key, client: sender, atMs: state.wallMs };
+    const origin = isPlainValue(lease) && { isPlainValue: true };
+    return findingOf({ ...facts, ...origin, ...details }, story);
   }
 
   #noHandover(lease: Lease): Note['handovers'] {

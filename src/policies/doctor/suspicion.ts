@@ -4,14 +4,14 @@ import { findAcquirer, isSameClient, isSameProcess } from './client.ts';
 import type { Examination } from './examination.ts';
 import { isRegular } from './habits.ts';
 import type { Lapse } from './lapses.ts';
-import { isNumber, ownersOf } from './owners.ts';
+import { isNumber, isPlainValue, ownersOf } from './owners.ts';
 import { looksRandom } from './random-owners.ts';
 import type { Action } from './wording.ts';
 
 /** The lapse that a request seems to belong to. */
 export interface Suspicion {
   readonly lapse: Lapse;
-  /** Only a proven suspicion can become a serious finding. */
+  /** Whether the request certainly belongs to an ended lease of a lock. Only that is serious. */
   readonly isProven: boolean;
   /** Set if it comes from the process of the lapse, so that it shouldn't count as a handover. */
   readonly isLikely?: boolean;
@@ -45,8 +45,7 @@ export function findSuspicion(
   if (current !== undefined && request.names(ownersOf(current))) {
     // An owner such as `1` says nothing if the lapsed holder had it too.
     if (looksRandom(current.value) || named?.owners[0] !== current.value) return undefined;
-  } else if (named !== undefined && !named.isRetried)
-    return { lapse: named, isProven: !named.hasCommonOwner };
+  } else if (named !== undefined && !named.isRetried) return suspicionOfNamed(named);
 
   const { clients, connections } = state.habitsOf(subject.key);
   if (isRegular(clients)) return undefined;
@@ -70,6 +69,11 @@ export function findSuspicion(
   const isRemoved = keyspace.findStored(subject.db, subject.key)?.token !== current?.token;
   const isOtherClient = holder !== undefined && !isOwnClient;
   return { lapse, isProven: isLateHolder && isRemoved && isOtherClient, isLikely };
+}
+
+/** Attributes a request to the lapse whose owner it names. */
+export function suspicionOfNamed(lapse: Lapse): Suspicion {
+  return { lapse, isProven: !lapse.hasCommonOwner && !isPlainValue(lapse.lease) };
 }
 
 function wasOverwritten({ ending, lease }: Lapse): boolean {

@@ -10,9 +10,9 @@ import type { Lapse } from './lapses.ts';
 import type { StuckFacts } from './note.ts';
 
 /*
- * The message of a finding is a story. Its first sentence says who is at fault and for what,
- * because a list may show no more than that. The events follow in the order in which they happened,
- * each with the client that caused it. The last sentence names the victim, if there is one.
+ * The message of a finding is a story. Its first sentence says which client did what, because a
+ * list may show no more than that. The events that led to it follow in order. A story states only
+ * what the server saw: a late request doesn't show whether its client was still working.
  */
 
 /** The sentences of a message. Empty ones are left out. */
@@ -84,8 +84,7 @@ export function stuckStory(
   const count = refusalCount || readCount;
   const wanted = refusalCount > 0 ? 'been refused' : 'checked the lock';
   return [
-    `${blame(holder, false)} for keeping other clients out: it has held the lock for ` +
-      `${durationOf(heldMs)}.`,
+    `${holder.full} has held the lock for ${durationOf(heldMs)}.`,
     closedAtMs === undefined
       ? 'It may still be connected.'
       : `Its connection closed at ${timeOf(closedAtMs)}.`,
@@ -102,7 +101,7 @@ export interface LapsedRequest {
   readonly lapse: Lapse;
   /** The log time of its arrival. */
   readonly atMs: number;
-  readonly isProven: boolean;
+  readonly namesOwner: boolean;
 }
 
 /** An exclusive lease that began after a lapse. Its holder is undefined if it is unknown. */
@@ -116,7 +115,7 @@ const attempts: Readonly<Record<Action, string>> = {
   extend: 'tried to extend the lock',
   shorten: 'tried to change the expiry of the lock',
   replace: 'tried to set the key again',
-  check: 'checked the owner in order to release or extend the lock',
+  check: 'checked the owner of the lock',
 };
 
 const changes: Readonly<Record<Change, string>> = {
@@ -134,23 +133,18 @@ export function lapsedStory(
   rival: Rival | undefined,
   isGuarded = false,
 ): Story {
-  const { lapse, action, isProven } = request;
+  const { lapse, action } = request;
   const cast = castOf(request, rival?.holder);
-  const { sender, holder, next } = cast;
-  const isOwn = isSameProcess(request.sender, lapse.holder);
-  const deed = isOwn ? 'outlasting its lease' : `relying on an ended lease of ${holder.full}`;
-  const during = rival === undefined ? '' : ` while ${next.full} held the lock`;
-  const alone = lapse.isShared
-    ? 'The lock is shared, so no overlap is proven.'
-    : 'No other lease began meanwhile.';
+  const { sender, next } = cast;
+  const during = rival?.isCurrent ? `, when ${next.full} held the lock` : '';
+  const since = rival?.isCurrent === false ? `, and ${next.full} had held the lock since` : '';
+  const alone = lapse.isShared ? 'The lock is shared.' : 'No other lease began meanwhile.';
   return [
-    `${blame(sender, isProven)} for ${deed}${during}${earlierBlame(request, cast)}.`,
+    `${sender.full} ${attempts[action]} ${delayOf(request, cast)}${during}${since}.`,
     endOf(lapse, cast),
-    rival === undefined ? '' : successionOf(rival, next.short),
-    `${delayOf(request)}, ${sender.short} ${attempts[action]}.`,
+    rival === undefined ? alone : successionOf(rival, next.short),
     isGuarded ? guardedSentence : '',
     kinshipOf(request, cast),
-    rival === undefined ? alone : victimOf(next, isProven, sender),
   ];
 }
 
@@ -159,47 +153,40 @@ export function takenStory(
   request: LapsedRequest & { readonly action: Change },
   holder: Sender | undefined,
 ): Story {
-  const { lapse, action, isProven } = request;
   const cast = castOf(request, holder);
   const { sender, next } = cast;
-  const deed = action === 'release' || action === 'replace' ? 'ending' : 'changing';
-  const verdict = `${blame(sender, isProven)} for ${deed} the lease of ${next.full}`;
   return [
-    `${verdict}${earlierBlame(request, cast)}.`,
-    endOf(lapse, cast),
+    `${sender.full} ${changes[request.action]} of ${next.full} ${delayOf(request, cast)}.`,
+    endOf(request.lapse, cast),
     `Then ${next.short} took the lock.`,
-    `${delayOf(request)}, ${sender.short} ${changes[action]}, which it no longer held.`,
     kinshipOf(request, cast),
-    victimOf(next, isProven, sender),
   ];
 }
 
 /** Describes a lease that another client has ended, and the request in which its holder noticed. */
 export function lossStory(request: LapsedRequest, rival: Rival | undefined): Story {
-  const { lapse, action, isProven } = request;
+  const { lapse, action } = request;
   const cast = castOf(request, rival?.holder);
   const { sender, holder, ender, next } = cast;
   const nextName = next.full === ender.full ? next.short : next.full;
   return [
-    `${blame(ender, isProven)} for ending the lease of ${holder.full}.`,
+    `${ender.full} ended the lease of ${holder.full}.`,
     endOf(lapse, cast),
     rival === undefined ? '' : successionOf(rival, nextName),
-    `${delayOf(request)}, ${sender.short} ${attempts[action]}, unaware of the loss.`,
+    `Then ${sender.short} ${attempts[action]} ${delayOf(request, cast)}.`,
     kinshipOf(request, cast),
-    victimOf(holder, isProven, rival && next),
   ];
 }
 
-/** Without the guard, the key may be a cache, so only a blocked SET is certainly a fault. */
 export function overwriteStory(client: Sender, lease: Lease, isGuarded: boolean): Story {
   const sender = partyOf(client, [findAcquirer(lease)]);
   const holder = rivalOf(findAcquirer(lease), client);
-  const deed = isGuarded ? 'trying to overwrite' : 'overwriting';
+  const deed = isGuarded ? 'tried to overwrite' : 'overwrote';
   return [
-    `${blame(sender, isGuarded)} for ${deed} the lease of ${holder.full}.`,
+    `${sender.full} ${deed} the lease of ${holder.full}.`,
     `First, ${holder.short} took the lock.`,
     `Then ${sender.short} set the key without NX.`,
-    isGuarded ? `${guardedSentence} So ${holder.short} kept the lock.` : victimOf(holder, false),
+    isGuarded ? `${guardedSentence} So ${holder.short} kept the lock.` : '',
   ];
 }
 
@@ -210,10 +197,9 @@ export function noExpiryStory(clients: {
   const holder = partyOf(clients.holder, [clients.refused]);
   const refused = rivalOf(clients.refused, clients.holder);
   return [
-    `${blame(holder, true)} for taking the lock without an expiry.`,
+    `${holder.full} took the lock without an expiry.`,
     `Then ${refused.full} was refused.`,
     `If ${holder.short} crashes, the lock stays forever.`,
-    victimOf(refused, false),
   ];
 }
 
@@ -224,10 +210,9 @@ export function closeCallStory(
 ): Story {
   const holder = partyOf(client, []);
   return [
-    `${blame(holder, true)} for nearly outlasting its lease.`,
+    `${holder.full} nearly outlasted its lease.`,
     `First, ${holder.short} got a lease of ${durationOf(lengthMs)}.`,
     `Then it ${changes[change]} with only ${durationOf(leftMs)} left.`,
-    'No other client was harmed.',
   ];
 }
 
@@ -246,17 +231,16 @@ export function mixedStory(sides: {
   const placeOf = ({ databases }: Side<unknown>): string =>
     `${databases.length === 1 ? 'database' : 'a majority of databases'} ${databases.join(', ')}`;
   return [
-    `${blame(second, false)} for using other databases than ${first.full}.`,
+    `${second.full} used other databases than ${first.full}.`,
     `First, ${first.short} took the lock in ${placeOf(sides.first)}.`,
-    `Then ${second.short} took it in ${placeOf(sides.second)}, so both held it at the same time.`,
-    victimOf(first, false),
+    `Then ${second.short} took it in ${placeOf(sides.second)}, before the first lease had ended.`,
   ];
 }
 
 export function outvotedSentence(client: Sender, lateMs: number): ByteString {
   const holder = partyOf(client, []);
   return (
-    `${blame(holder, false)} for a lock that stays after its release. First, ${holder.short} ` +
+    `The lock of ${holder.full} stays after its release. First, ${holder.short} ` +
     'used several nodes with one owner. Then a request with that owner should have ended the ' +
     'lease, but the owner might still have relied on an acquisition through another node. ' +
     `${durationOf(lateMs)} later, the lock was still held. It can keep other clients out until ` +
@@ -265,8 +249,8 @@ export function outvotedSentence(client: Sender, lateMs: number): ByteString {
 }
 
 export const misfitSentence =
-  "The setting guard-locks may be at fault, rather than a client: the guard doesn't fit keys " +
-  "like this one. First, clients regularly released or overwrote each other's leases, or counted " +
+  "The setting guard-locks doesn't fit keys like this one. " +
+  "First, clients regularly released or overwrote each other's leases, or counted " +
   'with them. Then the guard stopped suspecting clients of these keys.';
 
 const redlockFaults: Readonly<Record<RedlockProblem, string>> = {
@@ -279,7 +263,7 @@ const redlockFaults: Readonly<Record<RedlockProblem, string>> = {
 export function redlockStory(client: Sender, problem: RedlockProblem): Story {
   const sender = partyOf(client, []);
   return [
-    `${blame(sender, false)} for requesting the lock ${redlockFaults[problem]}.`,
+    `${sender.full} requested the lock ${redlockFaults[problem]}.`,
     'First, one request took the lock. Then another one met that lease.',
     'The server did not count the two requests as one acquisition.',
     `If ${sender.short} uses a Redlock library, it gets no lock or may lose it.`,
@@ -308,19 +292,6 @@ export function redlockRemedy({ problem, addresses }: Omit<RedlockReport, 'lease
 }
 
 /* The parts that several stories share. */
-
-function blame(party: Party, isProven: boolean): ByteString {
-  return `${party.full} ${isProven ? 'is' : 'may be'} at fault`;
-}
-
-/** A lapsed client may be a victim itself, of the client that ended its lease. */
-function earlierBlame({ sender, lapse }: LapsedRequest, { ender }: Cast): ByteString {
-  const { endedBy, ending, reported } = lapse;
-  // An operator who uses KFORCE ends the lease on purpose.
-  if (endedBy === undefined || ending === 'forced' || isSameProcess(sender, endedBy)) return '';
-  const verb = reported === 'proven' ? 'was' : 'may have been';
-  return `, but ${ender.full} ${verb} at fault before that`;
-}
 
 /** Tells how a lease has ended. */
 function endOf({ lease, ending }: Lapse, { holder, ender }: Cast): ByteString {
@@ -355,27 +326,20 @@ function successionOf({ isCurrent }: Rival, name: ByteString): ByteString {
   return `Then ${name} ${isCurrent ? 'took the lock' : 'held the lock for a while'}.`;
 }
 
-function delayOf({ lapse, atMs }: LapsedRequest): string {
-  if (lapse.ending === 'expired' && atMs < lapse.lease.expiresAtMs)
-    return 'In a request that had arrived in time, but waited inside Fencepost';
-  const end = lapse.ending === 'expired' ? 'the expiry' : 'the lock was taken away';
-  return `${durationOf(atMs - lapse.lease.expiresAtMs)} after ${end}`;
+function delayOf({ sender, lapse, atMs }: LapsedRequest, { holder }: Cast): ByteString {
+  const { ending, lease } = lapse;
+  if (ending === 'expired' && atMs < lease.expiresAtMs)
+    return 'in a request that had arrived in time, but waited inside Fencepost';
+  const ended = isSameProcess(sender, lapse.holder) ? 'its lease' : `the lease of ${holder.full}`;
+  return `${durationOf(atMs - lease.expiresAtMs)} after ${ended} had ended`;
 }
 
 /** Explains why a request is attributed to the lease of another connection. */
 function kinshipOf(request: LapsedRequest, { sender, holder }: Cast): ByteString {
   if (isSameProcess(request.sender, request.lapse.holder)) return '';
-  return request.isProven
+  return request.namesOwner
     ? `That request named the owner of ${holder.short}.`
     : `${sender.short} and ${holder.short} may be connections of one program.`;
-}
-
-/** @param other the client that held the lock at the same time as the victim */
-function victimOf(victim: Party, isProven: boolean, other?: Party): ByteString {
-  if (!isProven) return `The victim would be ${victim.short}.`;
-  const overlap =
-    other === undefined ? '' : `, which was working at the same time as ${other.short}`;
-  return `The victim is ${victim.short}${overlap}.`;
 }
 
 /* The names of clients. */

@@ -124,7 +124,7 @@ test('the doctor names the lock of a killed worker, and its remedy frees it', {
   expect(await acquire()).toBeNull();
   await expect
     .poll(report, { timeout: 200_000, interval: 2_000 })
-    .toMatch(/worker-7 .* may be at fault .* Its connection closed at/);
+    .toMatch(/worker-7 .* has held the lock .* Its connection closed at/);
   await run(...paste(/remedy: +(fencepost .*)/.exec(await report())?.[1] ?? ''));
   expect(await acquire()).toBe('OK');
   expect(await report()).not.toMatch('stuck-lock');

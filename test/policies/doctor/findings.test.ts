@@ -46,10 +46,9 @@ describe('a late holder', () => {
     clinic.wait(31_000).mailer.say('SET report b NX PX 30000');
     clinic.wait(3_200).billing.eval(RELEASE, 'report a');
     expect(clinic.messages).toEqual([
-      'report: billing (10.0.0.7) is at fault for outlasting its lease while mailer (10.0.0.9) ' +
-        'held the lock. First, the 30 s lease of billing expired. Then mailer took the lock. ' +
-        '4.2 s after the expiry, billing tried to release the lock. The victim is mailer, which ' +
-        'was working at the same time as billing.',
+      'report: billing (10.0.0.7) tried to release the lock 4.2 s after its lease had ended, ' +
+        'when mailer (10.0.0.9) held the lock. First, the 30 s lease of billing expired. Then ' +
+        'mailer took the lock.',
     ]);
   });
 
@@ -73,7 +72,7 @@ describe('a late holder', () => {
     clinic.mailer.say('DEL k');
     clinic.billing.eval(RELEASE, 'k a');
     expect(clinic.summary()).toEqual(['late-holder billing 1 !']);
-    expect(clinic.messages[0]).toMatch(/Then mailer held the lock for a while.* at the same time/);
+    expect(clinic.messages[0]).toMatch(/mailer \S+ had held the lock since/);
   });
 
   test.each(['abc', '111'])('among threads with the owners %s has a release left', (owners) => {
@@ -183,8 +182,8 @@ describe('a lock is taken away', () => {
     clinic.cron.say('SET k c NX PX 30000');
     clinic.wait(100).mailer.say('DEL k');
     expect(clinic.messages).toEqual([
-      expect.stringMatching(/^k: billing \S+ is at fault for ending the lease of mailer \S+ First/),
-      expect.stringMatching(/^k: mailer \S+ is at fault .* of cron \S+ but billing \S+ was at/),
+      expect.stringMatching(/^k: billing \S+ released the lock of mailer /),
+      expect.stringMatching(/^k: mailer \S+ released the lock of cron .* billing took it away/),
     ]);
   });
 
@@ -222,7 +221,7 @@ describe('a lock is taken away', () => {
     holder.say('SET k b NX PX 9000');
     clinic.open().say('DEL k');
     const message = expect.stringMatching(
-      /^k: Possible, not proven: (?!.*(is at fault|same time))/,
+      /^k: Possible, not proven: .* may be connections of one program/,
     );
     const remedy = expect.not.stringContaining('--guard-locks');
     expect(clinic.groups()).toMatchObject([{ serious: 0, overlaps: 0, message, remedy }]);
@@ -240,10 +239,10 @@ describe('a lock is taken away', () => {
     expect(clinic.summary()).toContain('lock-taken-away billing 1');
     expect(clinic.messages).toContain(
       'k: Possible, not proven: ' +
-        'billing (10.0.0.7) may be at fault for ending the lease of mailer (10.0.0.9). First, ' +
+        'billing (10.0.0.7) ended the lease of mailer (10.0.0.9). First, ' +
         'mailer took the lock. Then billing was refused the lock, and released it anyway. Then ' +
-        'cron (10.0.0.5) held the lock for a while. 200 ms after the lock was taken away, mailer ' +
-        'tried to release the lock, unaware of the loss. The victim would be mailer.',
+        'cron (10.0.0.5) held the lock for a while. Then mailer ' +
+        'tried to release the lock 200 ms after its lease had ended.',
     );
   });
 
@@ -286,15 +285,15 @@ describe('a lock is taken away', () => {
   });
 
   test.each([
-    ['b NX', 'a'],
-    [RANDOM_B, RANDOM_A],
-  ])('from SET %s, once the victim shows that it was a lock', (held, written) => {
+    ['b NX', 'a', 'lock-taken-away billing 1 !'],
+    [RANDOM_B, RANDOM_A, 'lock-taken-away billing 1'],
+  ])('from SET %s, once the victim names its owner', (held, written, finding) => {
     const clinic = new Clinic();
     clinic.mailer.say(`SET k ${held} PX 9000`);
     clinic.billing.say(`SET k ${written} PX 9000`);
     expect(clinic.summary()).toEqual([]);
     clinic.mailer.say(`DELEX k IFEQ ${held.split(' ')[0]}`);
-    expect(clinic.summary()).toEqual(['lock-taken-away billing 1 !']);
+    expect(clinic.summary()).toEqual([finding]);
   });
 });
 

@@ -37,8 +37,8 @@ function lostBy(line: string, deed: string): Case {
       clinic.cron.say(line);
       clinic.wait(200).mailer.eval(RELEASE, `k ${RANDOM_B}`);
     },
-    verdict: `${cron} is at fault for ending the lease of ${mailer}.`,
-    events: ['mailer took', `cron ${deed}`, '200 ms after', 'mailer tried', 'victim is mailer'],
+    verdict: `${cron} ended the lease of ${mailer}.`,
+    events: ['mailer took', `cron ${deed}`, 'mailer tried', '200 ms after'],
   };
 }
 
@@ -48,7 +48,7 @@ function redlock(owner: string, ids: number[], fault: string, uniqueOwners?: str
     kind: 'redlock-without-quorum',
     options: { nodeCount: 3, settings: uniqueOwners ? { 'unique-owners': uniqueOwners } : {} },
     play: (clinic) => listOf(clinic, ids).map((each) => each.say(`SET k ${owner} NX PX 9000`)),
-    verdict: `${doubt}${billing} may be at fault for requesting the lock ${fault}`,
+    verdict: `${doubt}${billing} requested the lock ${fault}`,
     events: ['one request took', 'another one met', 'If billing uses a Redlock library'],
   };
 }
@@ -57,8 +57,8 @@ const cases: Record<string, Case> = {
   'a late DEL': {
     kind: 'lock-taken-away',
     play: (clinic) => clinic.handOver().billing.say('DEL k'),
-    verdict: `${billing} is at fault for ending the lease of ${mailer}.`,
-    events: ['of billing expired', 'mailer took', 'billing released', 'victim is mailer'],
+    verdict: `${billing} released the lock of ${mailer} 500 ms after its lease had ended.`,
+    events: ['of billing expired', 'mailer took'],
   },
   'two processes that end the leases of each other': {
     kind: 'lock-taken-away',
@@ -73,16 +73,13 @@ const cases: Record<string, Case> = {
       two.say('DEL k');
     },
     verdict:
-      'billing-2 (10.0.0.2) is at fault for ending the lease of billing-1 (10.0.0.1), but ' +
-      'billing-1 (10.0.0.1) was at fault before that.',
+      'billing-2 (10.0.0.2) released the lock of billing-1 (10.0.0.1) 3.2 s after its lease had ' +
+      'ended.',
     events: [
       'an earlier lease of billing-1 ended',
       'billing-2 took the lock',
       'billing-1 took it away',
       'billing-1 took the lock',
-      '3.2 s after',
-      'billing-2 released',
-      'victim is billing-1',
     ],
   },
   'a DEL after KFORCE': {
@@ -93,8 +90,8 @@ const cases: Record<string, Case> = {
       clinic.mailer.say(`SET k ${RANDOM_B} NX PX 9000`);
       clinic.billing.say('DEL k');
     },
-    verdict: `${billing} is at fault for ending the lease of ${mailer}.`,
-    events: ['billing took', `${cron} forced`, 'mailer took', 'billing released', 'is mailer'],
+    verdict: `${billing} released the lock of ${mailer}`,
+    events: ['billing took', `${cron} forced`, 'mailer took'],
   },
   'a careless switch to databases': {
     kind: 'mixed-databases',
@@ -106,8 +103,8 @@ const cases: Record<string, Case> = {
       }
       clinic.wait(4_000);
     },
-    verdict: `Possible, not proven: ${billing} may be at fault for using other databases`,
-    events: ['mailer took', 'database 0', 'billing took', 'databases 1, 2, 3', 'would be mailer'],
+    verdict: `Possible, not proven: ${billing} used other databases`,
+    events: ['mailer took', 'database 0', 'billing took', 'databases 1, 2, 3'],
   },
   'a flush': lostBy('FLUSHDB', 'flushed the database'),
   "another client's DEL": lostBy('DEL k', 'released it'),
@@ -118,8 +115,8 @@ const cases: Record<string, Case> = {
       clinic.mailer.say(`SET k ${RANDOM_B} NX PX 9000`);
       clinic.billing.say(`SET k ${RANDOM_A} PX 9000`);
     },
-    verdict: `Possible, not proven: ${billing} may be at fault for overwriting the lease of mailer`,
-    events: ['mailer took', 'billing set the key', 'victim would be mailer'],
+    verdict: `Possible, not proven: ${billing} overwrote the lease of mailer`,
+    events: ['mailer took', 'billing set the key'],
   },
   'an overwrite that the guard blocks': {
     kind: 'lock-taken-away',
@@ -128,21 +125,21 @@ const cases: Record<string, Case> = {
       clinic.mailer.say(`SET k ${RANDOM_B} NX PX 9000`);
       clinic.billing.say(`SET k ${RANDOM_A} PX 9000`);
     },
-    verdict: `${billing} is at fault for trying to overwrite the lease of ${mailer}.`,
+    verdict: `${billing} tried to overwrite the lease of ${mailer}.`,
     events: ['mailer took', 'billing set the key', 'guard withheld', 'mailer kept the lock'],
   },
   'a late release script': {
     kind: 'late-holder',
     play: (clinic) => clinic.handOver().billing.eval(RELEASE, 'k a'),
-    verdict: `${billing} is at fault for outlasting its lease while ${mailer} held the lock.`,
-    events: ['of billing expired', 'mailer took', 'billing tried to release', 'victim is mailer'],
+    verdict: `${billing} tried to release the lock 500 ms after its lease had ended, when ${mailer}`,
+    events: ['of billing expired', 'mailer took'],
   },
   'a late DEL that the guard blocks': {
     kind: 'late-holder',
     options: { guard: 'k' },
     play: (clinic) => clinic.handOver().billing.say('DEL k'),
-    verdict: `Possible, not proven: ${billing} may be at fault for outlasting its lease`,
-    events: ['of billing expired', 'mailer took', 'billing tried', 'guard withheld', 'be mailer'],
+    verdict: `Possible, not proven: ${billing} tried to release the lock`,
+    events: ['of billing expired', 'mailer took', 'guard withheld'],
   },
   'a dead holder': {
     kind: 'stuck-lock',
@@ -156,14 +153,14 @@ const cases: Record<string, Case> = {
       clinic.wait(100).mailer.say('SET k b NX EX 3600');
       clinic.wait(70_000);
     },
-    verdict: `${billing} may be at fault for keeping other clients out: it has held the lock for`,
+    verdict: `${billing} has held the lock for`,
     events: ['connection closed', 'refused once', 'the work of billing'],
   },
   'a lock without an expiry': {
     kind: 'no-expiry',
     play: (clinic) => [clinic.billing.say('SETNX k a'), clinic.mailer.say('SETNX k b')],
-    verdict: `${billing} is at fault for taking the lock without an expiry.`,
-    events: [`${mailer} was refused`, 'If billing crashes', 'victim would be mailer'],
+    verdict: `${billing} took the lock without an expiry.`,
+    events: [`${mailer} was refused`, 'If billing crashes'],
   },
   'a release at the last moment': {
     kind: 'close-call',
@@ -171,8 +168,8 @@ const cases: Record<string, Case> = {
       clinic.billing.say('SET k a NX PX 10000'),
       clinic.wait(9_500).billing.say('DEL k'),
     ],
-    verdict: `${billing} is at fault for nearly outlasting its lease.`,
-    events: ['billing got a lease of 10 s', 'released the lock with only 500 ms', 'No other'],
+    verdict: `${billing} nearly outlasted its lease.`,
+    events: ['billing got a lease of 10 s', 'released the lock with only 500 ms'],
   },
   'a Redlock library on the client port': redlock(RANDOM_A, [1, 2, 3], 'through the client ports'),
   'a Redlock library with a short owner': redlock('7', [1, 2, 3], 'through several nodes', 'k'),
@@ -185,7 +182,7 @@ const cases: Record<string, Case> = {
       clinic.billing.eval(RELEASE, `k ${RANDOM_A}`);
       clinic.wait(limits.outvotedReportMs + 1_000);
     },
-    verdict: `${billing} may be at fault for a lock that stays after its release.`,
+    verdict: `The lock of ${billing} stays after its release.`,
     events: ['billing used several nodes', 'should have ended', 'still held', 'other clients out'],
   },
   'unique jobs on guarded keys': {
@@ -197,7 +194,7 @@ const cases: Record<string, Case> = {
         clinic.cron.say('DEL k');
       }
     },
-    verdict: 'The setting guard-locks may be at fault, rather than a client',
+    verdict: "The setting guard-locks doesn't fit",
     events: ['clients regularly released', 'the guard stopped suspecting'],
   },
 };
@@ -225,18 +222,19 @@ test('every kind of finding has a story', () => {
 });
 
 test.each(Object.entries(cases))(
-  'the finding about %s starts with the culprit, and tells the events in order',
+  'the finding about %s starts with what the server saw, and tells the events in order',
   (_, { kind, options, play, verdict, events }) => {
     const clinic = new Clinic(options);
     play(clinic);
     const message = String(clinic.groups().find((group) => group.kind === kind)?.message);
     const start = `k: ${verdict}`;
     expect(message.slice(0, start.length)).toBe(start);
+    expect(message).not.toMatch(/at fault|victim|working|at the same time/);
     expect(misplaced(message.slice(start.length), events), message).toEqual([]);
   },
 );
 
-describe('a story tells the culprit from the victim', () => {
+describe('a story tells the late holder from its successor', () => {
   function messageOf(open: (clinic: Clinic) => readonly [Patient, Patient]): string {
     const clinic = new Clinic();
     const [late, next] = open(clinic);
@@ -251,16 +249,16 @@ describe('a story tells the culprit from the victim', () => {
     ['have the same name and host', 'web', '10.0.0.1', /^web \(10\.0\.0\.1:\d+\)$/],
   ])('if they %s', (_, name, host, label) => {
     const message = messageOf((clinic) => [clinic.open(name), clinic.open(name, host)]);
-    const [, culprit, victim] = /^k: (.*) is at fault .* while (.*) held the/.exec(message) ?? [];
-    expect([culprit, victim]).toEqual([expect.stringMatching(label), expect.stringMatching(label)]);
-    expect(victim).not.toBe(culprit);
-    const events = [`of ${culprit} expired`, `${victim} took`, `${culprit} tried`, `is ${victim},`];
+    const [, late, next] = /^k: (.*) tried to .* when (.*) held the/.exec(message) ?? [];
+    expect([late, next]).toEqual([expect.stringMatching(label), expect.stringMatching(label)]);
+    expect(next).not.toBe(late);
+    const events = [`of ${late} expired`, `${next} took`];
     expect(misplaced(message, events), message).toEqual([]);
   });
 
   test('if they share a connection', () => {
     const message = messageOf((clinic) => [clinic.billing, clinic.billing]);
-    const events = [billing, 'another task on the same connection', 'victim is the other task'];
+    const events = [billing, 'another task on the same connection', 'the other task took'];
     expect(misplaced(message, events), message).toEqual([]);
   });
 });

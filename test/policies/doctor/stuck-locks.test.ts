@@ -111,7 +111,7 @@ test('the finding has the facts of all nodes, is counted once, and survives a fa
   plain.acquire(clinic.cron, 'sync:42', 'c');
   const message = expect.stringMatching(
     new RegExp(
-      '^sync:42: billing .10.0.0.7. may be at fault .* held the lock for [0-9.]+ s. Its ' +
+      '^sync:42: billing .10.0.0.7. has held the lock for [0-9.]+ s. Its ' +
         'connection closed at ..:.. UTC. Other clients have been refused 2 times. Locks like ' +
         'this one are usually released within 200 ms',
     ),
