@@ -27,6 +27,7 @@ tests:
       - { series: 'fencepost_rollbacks_total{job="fencepost", limit="time"}', values: 2x240 }
       - { series: 'fencepost_internal_errors_total{job="fencepost", source="command"}', values: 2x240 }
       - { series: 'fencepost_doctor_serious_findings_total{job="fencepost"}', values: 0x20 4x220 }
+      - { series: 'fencepost_doctor_suspicions_total{job="fencepost"}', values: 0x20 4x220 }
       - { series: 'fencepost_doctor_findings_total{job="fencepost", kind="redlock-without-quorum"}', values: 0+9x240 }
       - { series: 'fencepost_doctor_redlock_lists_total{job="fencepost"}', values: 0x240 }
       - { series: 'fencepost_doctor_findings_total{job="fencepost", kind="close-call"}', values: 0+9x240 }
@@ -53,6 +54,7 @@ tests:
       - { eval_time: 1h, alertname: FencepostOverloaded }
       - { eval_time: 1h, alertname: FencepostLocksExpire }
       - { eval_time: 1h, alertname: FencepostTwoHolders }
+      - { eval_time: 1h, alertname: FencepostSuspectedLockBug }
       - { eval_time: 1h, alertname: FencepostRedlockOnClientPort }
       - { eval_time: 1h, alertname: FencepostMissingCommand }
       - { eval_time: 1h, alertname: FencepostRollbacks }
@@ -174,6 +176,7 @@ tests:
       - { series: 'fencepost_internal_errors_total{source="doctor"}', values: 0x200 1x40 }
       - { series: 'fencepost_doctor_serious_findings_total{instance="a"}', values: 0x200 1x40 }
       - { series: 'fencepost_doctor_serious_findings_total{instance="b"}', values: 0x210 1x30 }
+      - { series: fencepost_doctor_suspicions_total, values: 0x200 1x40 }
       - { series: fencepost_doctor_redlock_lists_total, values: 0x200 1x40 }
       - { series: fencepost_audit_events_lost_total, values: 0x200 7x40 }
       - { series: 'fencepost_setting_differs{instance="a", setting="guard-locks"}', values: 1x240 }
@@ -200,6 +203,7 @@ tests:
           - { labels: '{alertname="FencepostLongWait"}', value: 1 }
           - { labels: '{alertname="FencepostLocksExpire"}', value: 1 }
           - { labels: '{alertname="FencepostTwoHolders"}', value: 1 }
+          - { labels: '{alertname="FencepostSuspectedLockBug"}', value: 1 }
           - { labels: '{alertname="FencepostRedlockOnClientPort"}', value: 1 }
           - { labels: '{alertname="FencepostMissingCommand"}', value: 2 }
           - { labels: '{alertname="FencepostRollbacks"}', value: 1 }

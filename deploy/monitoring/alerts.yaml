@@ -310,14 +310,30 @@ groups:
       - alert: FencepostTwoHolders
         expr: sum by (job) (increase(fencepost_doctor_serious_findings_total[15m])) > 0
         labels:
-          severity: page
+          severity: ticket
         annotations:
-          summary: 'two clients worked under one lock at once, or a client took away the lock of another'
+          summary: 'a client used its ended lease after another got the lock, or took away the lock of another'
           description: >-
-            Two clients held the same lock at the same time, or one client took away another's lock.
+            A client tried to release or extend an ended lease after another client had taken the
+            lock, or it took away another's lock. The server can't see whether the first holder had
+            stopped its work in time.
           runbook: >-
-            Run `fencepost doctor --since 1h` to see which client and lock were involved, and how to
-            fix the problem. Then check the data that the lock protects. See docs/doctor.md.
+            Run `fencepost doctor --since 1h` to see the clients, the lock and the times. If the
+            clients' logs show that their work overlapped, check the data that the lock protects.
+            See docs/doctor.md.
+
+      - alert: FencepostSuspectedLockBug
+        expr: sum by (job) (increase(fencepost_doctor_suspicions_total[15m])) > 0
+        labels:
+          severity: ticket
+        annotations:
+          summary: 'a client may have outlasted its lease, or ended the lease of another'
+          description: >-
+            The doctor suspects a late holder, a lock that was taken away, or clients that take one
+            lock in different databases. A correct program can send the same commands.
+          runbook: >-
+            Run `fencepost doctor --since 1h`, and read the findings that start with `Possible, not
+            proven`. If their keys are locks, follow the remedy. See docs/doctor.md.
 
       - alert: FencepostRedlockOnClientPort
         expr: sum by (job) (increase(fencepost_doctor_redlock_lists_total[15m])) > 0

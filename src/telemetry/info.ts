@@ -14,6 +14,7 @@ import {
   type Finding,
   isRedlockList,
   isSerious,
+  isSuspicion,
 } from '../policies/doctor/finding.ts';
 import type { ErrorReply, RefusalReason } from '../resp/reply.ts';
 import { archiveChecksum, fencepostVersion } from './version.ts';
@@ -283,6 +284,7 @@ function fencepostFields({ config, statistics, status, cluster }: InfoSources): 
     doctor_findings: [...statistics.findings.values()].reduce((all, count) => all + count, 0),
     doctor_serious_findings: statistics.seriousFindingCount,
     guard_withheld: statistics.blockedCount,
+    doctor_suspicions: statistics.suspicionCount,
     lock_waiters: waiting.count,
     longest_wait_ms: waiting.longestMs,
     replies_waiting: sum(({ waitingCount }) => waitingCount),
@@ -386,6 +388,7 @@ export class Statistics {
   /** The doctor's findings in the requests that this node ran, since the start. */
   readonly findings = new Map<Finding['kind'], number>();
   seriousFindingCount = 0;
+  suspicionCount = 0;
   redlockListCount = 0;
   /** Changes that the guard blocked, since the start. */
   blockedCount = 0;
@@ -454,6 +457,7 @@ export class Statistics {
     if (finding === undefined) return;
     this.findings.set(finding.kind, (this.findings.get(finding.kind) ?? 0) + 1);
     if (isSerious(finding)) this.seriousFindingCount += 1;
+    if (isSuspicion(finding)) this.suspicionCount += 1;
     if (isRedlockList(finding)) this.redlockListCount += 1;
   }
 

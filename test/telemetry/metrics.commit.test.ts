@@ -154,7 +154,7 @@ test('shows the clients that wait, and how long they waited', async () => {
 test('findings and withheld changes are counted from 0, also in INFO', async () => {
   const counts = async () =>
     Object.fromEntries([...(await scrape())].filter(([name]) => /_(doctor|guard)_/.test(name)));
-  expect(Object.values(await counts())).toEqual([0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0]);
+  expect(Object.values(await counts())).toEqual(Array(13).fill(0));
   const clients = await CarelessClients.open(server.addresses[0]?.port ?? 0);
   await clients.mailer.send('CONFIG', 'SET', 'guard-locks', 'guarded:*');
   await clients.releaseLate('mail');
@@ -167,9 +167,11 @@ test('findings and withheld changes are counted from 0, also in INFO', async () 
     'fencepost_doctor_findings_total{kind="lock-taken-away"}': 1,
     fencepost_doctor_redlock_lists_total: 0,
     fencepost_doctor_serious_findings_total: 1,
+    fencepost_doctor_suspicions_total: 1,
     fencepost_guard_withheld_total: 1,
   });
   expect(info).toContain('doctor_findings:3\r\ndoctor_serious_findings:1\r\nguard_withheld:1\r\n');
+  expect(info).toContain('doctor_suspicions:1\r\n');
 });
 
 test('the start time is the same in every scrape', async () => {
