@@ -11,10 +11,12 @@ export function isMinimumHold(owner, lengthMs) {
 }
 
 /**
- * Returns whether a holder keeps its lease on purpose, even after it has exited.
+ * Returns whether a holder keeps its lease on purpose, even after it has exited: for a minimum
+ * hold, or for a handover (`src/client/owners.ts`).
  *
  * @param {import('../src/client/lock-info.ts').HolderInfo} holder
  */
 export function isKept({ owner, heldMs, ttlMs }) {
+  if (/:[\da-f-]{36}:in-transit$/.test(owner ?? '')) return true;
   return heldMs !== null && ttlMs >= 0 && isMinimumHold(owner, heldMs + ttlMs);
 }

@@ -181,7 +181,10 @@ const TOO_MANY = {
 };
 
 /** @param sighting the holder's item in the reply to KCLIENTS */
-function detailsOf(holder: HolderInfo, sighting: unknown): HolderDetails {
+function detailsOf(
+  { redlockList, ...holder }: HolderInfo & { readonly redlockList?: unknown },
+  sighting: unknown,
+): HolderDetails {
   const { overHttp, silentNodes, ...seen } = Array.isArray(sighting) ? decodeMap(sighting) : {};
   const known = { ...holder, ...UNKNOWN_HOLDER, ...holder, ...seen };
   // The age of a lease doesn't grow during a failover, so the close could seem to precede it.
@@ -189,10 +192,13 @@ function detailsOf(holder: HolderInfo, sighting: unknown): HolderDetails {
     known.closedMs === null ? null : Math.min(known.closedMs, holder.heldMs ?? Infinity);
   const facts = { ...known, closedMs, mayHaveOthers: Boolean(known.mayHaveOthers) };
   const silentIds = typeof silentNodes === 'string' ? (silentNodes.match(/\d+/g) ?? []) : undefined;
-  const connectionText = connectionTextOf(facts, { isOverHttp: overHttp === 1, silentIds });
+  // A list has a connection to each node. Only its name can show that all of them have closed.
+  const mayUseOtherNodes = redlockList === 1 && (!facts.clientName || facts.sameNameCount > 0);
+  const doubts = { isOverHttp: overHttp === 1, silentIds, mayUseOtherNodes };
+  const connectionText = connectionTextOf(facts, doubts);
   // The connection of the client that created the key says nothing about the other holders.
-  const isOthers = facts.mayHaveOthers && facts.connection === 'closed';
-  const connection = isOthers ? 'unknown' : facts.connection;
+  const isDoubtful = (facts.mayHaveOthers || mayUseOtherNodes) && facts.connection === 'closed';
+  const connection = isDoubtful ? 'unknown' : facts.connection;
   return { ...facts, connection, connectionText, extensionText: extensionTextOf(facts) };
 }
 

@@ -3,6 +3,7 @@ import { displayText } from '../base/lossless-text.ts';
 import { isMinimumHold } from '../base/minimum-hold.ts';
 import type { HolderFacts, LockFacts, RefusedClient } from './lock-details.ts';
 import type { HolderInfo, LockInfo } from './lock-info.ts';
+import { isInTransit } from './owners.ts';
 
 /* States the facts about a lock for people. The command line and the dashboard show these texts. */
 
@@ -11,10 +12,14 @@ export interface Doubts {
   readonly isOverHttp: boolean;
   /** The IDs of the nodes that haven't answered; undefined if no node could be asked. */
   readonly silentIds: readonly string[] | undefined;
+  /** Set for a Redlock library that may still have its connections to other nodes. */
+  readonly mayUseOtherNodes: boolean;
 }
 
 export function connectionTextOf(holder: HolderInfo & HolderFacts, doubts: Doubts): string {
   const text = ownConnectionText(holder, doubts);
+  if (isInTransit(holder.owner ?? ''))
+    return `It keeps the lock on purpose, until another process takes it over. ${text}`;
   if (isKept(holder)) return `It keeps the lock on purpose, even after its job has ended. ${text}`;
   if (!holder.mayHaveOthers) return text;
   const others = 'Other clients may hold the lock now, as with a semaphore, and forcing frees all';
@@ -23,6 +28,7 @@ export function connectionTextOf(holder: HolderInfo & HolderFacts, doubts: Doubt
 
 /** Returns whether a holder keeps its lease on purpose, even after it has exited. */
 export function isKept({ owner, heldMs, ttlMs }: HolderInfo): boolean {
+  if (isInTransit(owner ?? '')) return true;
   return heldMs !== null && ttlMs >= 0 && isMinimumHold(owner, heldMs + ttlMs);
 }
 
@@ -38,6 +44,10 @@ function ownConnectionText(holder: HolderInfo & HolderFacts, doubts: Doubts): st
   if (silentIds === undefined) {
     return "Its connection is unknown, because this server or user can't run KCLIENTS.";
   }
+  if (doubts.mayUseOtherNodes && connection === 'closed') {
+    const others = 'It is a Redlock library, and may be alive on its connections to other nodes.';
+    return `${others} Only the one that took the lock is known to be gone. ${listNameText(holder)}`;
+  }
   const when =
     closedMs === null ? 'is closed, unless the holder uses HTTP' : `closed ${ago(closedMs)}`;
   if (connection === 'closed') return `Its connection ${when}. ${namesakesText(holder)}`;
@@ -45,6 +55,11 @@ function ownConnectionText(holder: HolderInfo & HolderFacts, doubts: Doubts): st
   const seen = closedMs === null ? 'is not open on any node that answers' : `seems to have ${when}`;
   const doubt = `It is unknown whether it is connected to ${nodes}, which gave no answer.`;
   return `Its connection ${seen}. ${doubt} ${namesakesText(holder)}`;
+}
+
+function listNameText({ clientName }: HolderInfo): string {
+  if (clientName) return 'A client of that name is connected from its host.';
+  return "The client has no name, so its other connections can't be recognized.";
 }
 
 function namesakesText({ clientName, sameNameCount }: HolderInfo & HolderFacts): string {

@@ -8,10 +8,12 @@ import { heldSinceMs } from '../../keyspace/holders.ts';
 import { kindOf } from '../../keyspace/key-kind.ts';
 import type { Lease } from '../../keyspace/lease.ts';
 import { array, bulk, bulkOrNull, integer, map, NULL, type Reply } from '../../resp/reply.ts';
+import { isHeldByList } from '../redlock/vote-record.ts';
 import { isStillWanted } from './activity.ts';
+import { findAcquirer, isSameClient } from './client.ts';
 import type { Doctor } from './doctor.ts';
 import { describeGroup } from './kdoctor.ts';
-import { isExclusive } from './owners.ts';
+import { isExclusive, ownersOf } from './owners.ts';
 
 /*
  * The fields that `DETAILS` adds to KGET and KLOCKS. The facts
@@ -68,11 +70,17 @@ export class LockDetails implements LockActivity {
     const { nowMs } = context.keyspace;
     const last = extensions.findLast(lease, hold);
     const knownSinceMs = lease.key.length <= limits.lockBytesMax ? extensions.knownSinceMs : nowMs;
+    const isList = this.#isHeldByList(context, lease);
+    // A list has a connection to each node, and a later vote moves the expiry too.
+    const isOwn =
+      isList && last?.other !== undefined && isSameClient(last.other, findAcquirer(hold));
+    const other = isOwn ? undefined : last?.other;
     return {
       'extended-ms': last === undefined ? NULL : integer(Math.max(0, nowMs - last.atMs)),
-      'extended-by': bulkOrNull(last?.other && (last.other.name || last.other.host)),
+      'extended-by': bulkOrNull(other && (other.name || other.host)),
       'extensions-known-ms': knownReply(knownSinceMs, grantedAtMs(hold), nowMs),
       'may-have-others': integer(Number(mayHaveOthers(lease))),
+      ...(isList && { 'redlock-list': integer(1) }),
     };
   }
 
@@ -86,6 +94,12 @@ export class LockDetails implements LockActivity {
     // Clients may have been blocked before the present holders came, as at a busy semaphore.
     const sinceMs = Math.max(Math.min(...times), heldSinceMs(lease));
     return Math.max(0, context.keyspace.nowMs - sinceMs);
+  }
+
+  /** Returns whether a Redlock library holds the lock through several addresses. */
+  #isHeldByList({ keyspace }: KeyContext, lease: Lease): boolean {
+    if (this.#doctor.copies.databasesOf(lease).length > 1) return true;
+    return ownersOf(lease).some((owner) => isHeldByList(keyspace, lease, owner));
   }
 }
 

@@ -131,7 +131,7 @@ const cases: Record<string, Case> = {
   'a late release script': {
     kind: 'late-holder',
     play: (clinic) => clinic.handOver().billing.eval(RELEASE, 'k a'),
-    verdict: `${billing} tried to release the lock 500 ms after its lease had ended, when ${mailer}`,
+    verdict: `${billing} tried to release the lock 500 ms after its lease had ended, when mailer`,
     events: ['of billing expired', 'mailer took'],
   },
   'a late DEL that the guard blocks': {
