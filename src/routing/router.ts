@@ -94,7 +94,7 @@ export class Router {
   /** See `AsyncWaitsOptions.holding`. */
   readonly #holding = new Set<AsyncWaits>();
   readonly #clock = new WaitClock();
-  readonly #pauses = new Pauses();
+  readonly #pauses: Pauses;
   #requestIdPrefix: ByteString | undefined;
   #requestCount = 0;
   #lastWatchId = 0;
@@ -113,6 +113,7 @@ export class Router {
     });
     const parts = { cluster, partitions, execution, gate, turn, clock };
     const routes = new LeaderRoutes(cluster);
+    this.#pauses = new Pauses(cluster === NO_PEERS ? undefined : turn.peekMicros());
     const sending = { ...parts, pauses: this.#pauses, routes, ids: { last: 0 } };
     this.#options = options;
     this.#cluster = cluster;

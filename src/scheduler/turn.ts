@@ -129,6 +129,11 @@ export class Turn {
     return this.#options.clock.monotonicMs;
   }
 
+  /** Returns the current time, also between turns, and leaves `nowMicros` as it is. */
+  peekMicros(): number {
+    return this.#options.clock.peekMicros();
+  }
+
   /** Records that a command is starting. Returns the time of the last `update`. */
   begin(): number {
     const { micros } = this.#options.clock;

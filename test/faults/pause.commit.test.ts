@@ -1,4 +1,4 @@
-import { afterAll, beforeAll, expect, test } from 'vitest';
+import { afterAll, beforeAll, expect, onTestFinished, test } from 'vitest';
 import { timing } from '../../src/base/timing.ts';
 import { Connection, type PlainReply } from '../harness/connection.ts';
 import { elapse, monotonicMs } from '../harness/elapse.ts';
@@ -52,6 +52,21 @@ test.for<[string, (key: string) => string[]]>([
     return undefined;
   }),
 );
+
+test('a single node that pauses before its first tick grants locks', async () => {
+  const pauseAfterEachTimer = `const original = setInterval;
+    globalThis.setInterval = (...args) => {
+      const timer = original(...args);
+      Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, ${2 * timing.pauseMs});
+      return timer;
+    };`;
+  const preload = `--import=data:text/javascript,${encodeURIComponent(pauseAfterEachTimer)}`;
+  const slow = await startServer({ env: { NODE_OPTIONS: preload } });
+  onTestFinished(async () => void (await slow.stop()));
+  const client = await Connection.open(slow.port);
+  onTestFinished(() => client.close());
+  expect(await client.send('SET', 'lock', 'me', 'NX', 'PX', '60000')).toBe('OK');
+});
 
 test('renewals that take several turns after a pause prevent the expiry', () =>
   untilInTime(async (attempt) => {

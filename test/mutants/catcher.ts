@@ -13,6 +13,7 @@ export function openCatcher(options: CatcherOptions): Promise<RunSeed> {
   if (options.catcher === 'failing-writes') return openFailingWrites();
   if (options.catcher === 'divergence') return openDivergence();
   if (options.catcher === 'succession') return openSuccession();
+  if (options.catcher === 'first-tick') return openFirstTick();
   if (options.catcher === 'comparison') return openComparison(options);
   return options.catcher === 'core' ? openCore() : openSimulator(options);
 }
@@ -79,6 +80,11 @@ async function openDivergence(): Promise<RunSeed> {
 async function openSuccession(): Promise<RunSeed> {
   const { runSuccession } = await import('../sim/succession.ts');
   return catcherOf(runSuccession);
+}
+
+async function openFirstTick(): Promise<RunSeed> {
+  const { runFirstTick } = await import('../policies/late/first-tick.ts');
+  return catcherOf(runFirstTick);
 }
 
 function catcherOf(runScenario: (seed: number) => Promise<void>): RunSeed {

@@ -46,6 +46,12 @@ export const lateMutants: readonly Mutant[] = [
       to: 'true',
     },
   ),
+  {
+    name: 'first-pause-unnoticed',
+    breaks: "a command is not late if the pause has begun before its node's first tick",
+    edits: [{ file: pauses, from: 'this.#awakeMicros = startMicros;', to: ';' }],
+    catcher: 'first-tick',
+  },
   simulated('waiting-client-is-late', 'any delay makes a command late while its client waits', 3, {
     file: pauses,
     from: hangUp,

@@ -14,7 +14,8 @@ export interface Edit {
  * careless clients, one sick part at a time, `--tokens-above now`, delayed lock clients or waits
  * with `ASYNC`, or random tests of the Raft core alone, or of routing on nodes whose disks never
  * fail, or the comparison with separate Redis servers, or commands that throw at each of their
- * writes, or a simulated cluster with a wrong replica, or with a successor.
+ * writes, or a simulated cluster with a wrong replica, or with a successor, or a node that freezes
+ * before its first tick.
  */
 export const catchers = [
   'simulator',
@@ -30,6 +31,7 @@ export const catchers = [
   'failing-writes',
   'divergence',
   'succession',
+  'first-tick',
 ] as const;
 
 export type Catcher = (typeof catchers)[number];

@@ -63,10 +63,18 @@ export class Pauses {
   isStalled = false;
   #settling: Settling = { kind: 'settled' };
   #longPause: LongPause = { kind: 'none' };
-  /** When the node has last ticked or noticed a pause; undefined before the first tick. */
+  /** When the node has started, last ticked or noticed a pause; undefined on a single node. */
   #awakeMicros: number | undefined;
   /** The requests that were read until then have waited long enough; undefined if none has. */
   #admittedMicros: number | undefined;
+
+  /**
+   * @param startMicros when the node starts its timer, because it can pause before the first tick.
+   *   Undefined for a single node, which never calls `tick`, and so would never settle.
+   */
+  constructor(startMicros: number | undefined) {
+    this.#awakeMicros = startMicros;
+  }
 
   tick(times: TickTimes): void {
     const { nowMicros, nowMs } = times;

@@ -5,7 +5,7 @@ import { Pauses } from '../../../src/policies/late/pauses.ts';
 
 /** Returns a node that has just resumed, and never gets to the end of its new connections. */
 function resume() {
-  const pauses = new Pauses();
+  const pauses = new Pauses(0);
   let nowMs = 0;
   const tick = (gapMs: number, count = 1) => {
     for (let at = 0; at < count; at += 1) {

@@ -1,0 +1,18 @@
+import { expect, test } from 'vitest';
+import { FreezingCluster } from '../../harness/freezing-cluster.ts';
+import { plainReply } from '../../harness/small-client.ts';
+import { runFirstTick } from './first-tick.ts';
+
+test('a node that freezes before its first tick overwrites no newer write', async () => {
+  await expect(runFirstTick(1)).resolves.toBeUndefined();
+});
+
+test('a single node that freezes before its first tick runs commands at once', () => {
+  const cluster = new FreezingCluster({ nodeCount: 1 });
+  cluster.freeze(1);
+  cluster.run(6_000);
+  cluster.resume(1, () => undefined);
+  const answer = cluster.lead(1).node(1).open().say('SET k a');
+  cluster.settle();
+  expect(plainReply(answer)).toBe('OK');
+});
