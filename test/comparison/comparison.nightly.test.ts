@@ -2,6 +2,7 @@ import { describe, expect, test } from 'vitest';
 import { seedOf } from '../seed.ts';
 import { compare, type RunOptions } from './run.ts';
 import { type Answer, SeparateServers, type SocketOptions } from './servers.ts';
+import { stalePlots } from './stale-stories.ts';
 import { Timeline } from './timeline.ts';
 
 type Fault = (args: readonly string[], run: (args: readonly string[]) => Answer) => Answer;
@@ -144,6 +145,18 @@ describe('the comparison of delayed commands with one Redis', () => {
       args[0] === 'PEXPIRE' ? late : run(args),
     );
     expect(new Set(kinds)).toEqual(new Set(['lock stays']));
+  });
+});
+
+describe('the comparison of stale releases with one Redis', () => {
+  test('the next lease outlasts the release in each plot', async () => {
+    const missing = new Set(stalePlots.map(({ name }) => `leases that follow a stale ${name}`));
+    for (let seed = 1; seed <= 10 && missing.size > 0; seed += 1) {
+      const { violations, counts } = await compare({ seed, client: 'stale' });
+      expect(violations).toEqual([]);
+      for (const name of counts.keys()) missing.delete(name);
+    }
+    expect([...missing]).toEqual([]);
   });
 });
 

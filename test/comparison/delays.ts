@@ -7,6 +7,7 @@ import { PoolStory } from './pool-stories.ts';
 import { poolStyles } from './pool-styles.ts';
 import type { RunOptions, RunResult } from './run.ts';
 import { ClusterServers, type Link } from './servers.ts';
+import { StaleStory, stalePlots } from './stale-stories.ts';
 import type { Delay, Findings, Story, StoryOptions } from './story.ts';
 import { Timeline } from './timeline.ts';
 
@@ -44,6 +45,14 @@ export function comparePools(options: RunOptions): Promise<RunResult | undefined
     name: 'pooled',
     styles: poolStyles,
     createStory: (story) => new PoolStory(story, options.splitsPools === true),
+  });
+}
+
+export function compareStaleReleases(options: RunOptions): Promise<RunResult | undefined> {
+  return compareFamily(options, {
+    name: 'stale',
+    styles: stalePlots,
+    createStory: (story) => new StaleStory(story),
   });
 }
 

@@ -9,7 +9,7 @@ const usage = `usage: npm run comparison -- [options]
   --seeds N    how many seeds to run
   --seconds S  start no further seed after this time (60 without --seed or --seeds)
   --nodes N    3 or 5 (by default each seed draws it)
-  --client C   only the clients whose name contains C, such as "delayed" or "pooled"
+  --client C   only the clients whose name contains C, such as "delayed", "pooled" or "stale"
   --separate   run against separate servers instead of the cluster, to test the checker
   --split      spread each pool over the nodes, which must leave locks
   --trace      print the faults, and the requests for each key with a violation

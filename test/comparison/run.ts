@@ -1,6 +1,6 @@
 import { messageOf } from '../../src/base/errors.ts';
 import { Checker, type Violation } from './checker.ts';
-import { compareDelays, comparePools } from './delays.ts';
+import { compareDelays, comparePools, compareStaleReleases } from './delays.ts';
 import { Job, type Library, libraries } from './libraries.ts';
 import { type Group, Owner } from './model.ts';
 import { type Address, Network, Pipeline, Pool } from './network.ts';
@@ -33,12 +33,13 @@ const busyMs = 30_000;
 const keyMs = 5_000;
 const groupCount = 6;
 
-/** Runs one seed: the libraries, the delayed programs and the pools, each on their own servers. */
+/** Runs one seed: the libraries, and each family of `delays.ts`, on their own servers. */
 export async function compare(options: RunOptions): Promise<RunResult> {
   const parts = [
     await compareLibraries(options),
     await compareDelays(options),
     await comparePools(options),
+    await compareStaleReleases(options),
   ];
   const results = parts.filter((part) => part !== undefined);
   if (results.length === 0) throw new RangeError(`no client's name contains ${options.client}`);

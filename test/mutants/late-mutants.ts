@@ -21,6 +21,59 @@ function locked(name: string, breaks: string, seed: number, edit: Edit): Mutant 
   return { name, breaks, seed, edits: [edit], nodes: 3, catcher: 'late-locks' };
 }
 
+/**
+ * A tempting rule that leaves fewer locks: a late release of a string applies if its owner has
+ * acquired the lock once, wasn't refused, and is still connected. Every replica counts the
+ * acquisitions, but only a leader sees refusals.
+ */
+const singleAcquisitionRule: readonly Edit[] = [
+  {
+    file: writes,
+    from: 'during(late, openIndex) {',
+    to: `attempts = new Map();
+      noteAttempt(key, owner) {
+        this.attempts.set(key + owner, (this.attempts.get(key + owner) ?? 0) + 1);
+      }
+      during(late, openIndex) {`,
+  },
+  {
+    file: writes,
+    from: 'noteApplied(effect, before, index) {',
+    to: `noteApplied(effect, before, index) {
+      if (effect.lease && !before) this.noteAttempt(effect.lease.key, effect.lease.value);`,
+  },
+  {
+    file: rule,
+    from: 'request.delay.ranIndex = index;',
+    to: `request.delay.ranIndex = index;
+      const made = changesOf(context.keyspace, firstEffect).filter((it) => it.after && !it.before);
+      for (const { key, after } of made) writes.noteAttempt(key, after.value);
+      const [name, key, owner] = request.work.args ?? [];
+      if (name === 'SET' && made.length === 0) writes.noteAttempt(key, owner);`,
+  },
+  {
+    file: rule,
+    from: 'const judged =',
+    to: `const isOnlyRelease = ({ key, before, after }) =>
+        before?.type === 'string' && !after && request.work.args?.includes(before.value) &&
+        writes.attempts.get(key + before.value) === 1;
+      const isScript = request.work.args?.[0] === 'EVAL';
+      if (!late.hasHungUp && isScript && changes.every(isOnlyRelease)) return undefined;
+      const judged =`,
+  },
+];
+
+/** Each of the comparison's stale releases has to reject that rule on its own. */
+function trusting(name: string, plot: string): Mutant {
+  return {
+    name: `only-lease-${name}`,
+    breaks: `a late release applies if its owner seems to have acquired once: ${plot}`,
+    edits: singleAcquisitionRule,
+    catcher: 'comparison',
+    client: plot,
+  };
+}
+
 const hangUp = 'share.hasHungUp';
 const overdue = 'ageMs > limits.leaderWaitMs &&';
 
@@ -251,6 +304,10 @@ export const lateMutants: readonly Mutant[] = [
     catcher: 'redlock',
     seed: 1_847_622_166,
   },
+  trusting('lost', 'after a lost attempt'),
+  trusting('refused', 'after a refused attempt'),
+  trusting('elsewhere', 'obtain-or-extend elsewhere'),
+  trusting('same-node', 'obtain-or-extend on the same node'),
   {
     name: 'dropped-entry-undone',
     breaks: 'the unlock for a dropped entry ends the outer hold',
