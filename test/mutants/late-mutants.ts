@@ -125,6 +125,11 @@ export const lateMutants: readonly Mutant[] = [
     from: 'turn.horizon.arrivalMsOn(this.session.acceptedMs)',
     to: 'turn.nowMs',
   }),
+  compared('endless-patience', 'all writes that a node knows at the end of a pause are older', 1, {
+    file: 'src/routing/forward-queue.ts',
+    from: 'share.earliestMs + patienceMs',
+    to: 'Infinity',
+  }),
   simulated('conflict-ignored', 'a late command overwrites a newer write', 3, {
     file: execution,
     from: 'refusal = policies.judge(context, request, firstEffect);',

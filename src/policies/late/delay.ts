@@ -27,6 +27,14 @@ export interface LateMark {
   readonly hasHungUp: boolean;
 }
 
+/**
+ * While a client keeps its connection, the writes that its node knew this early in the delay count
+ * as older. Suppose that a node stalls, grants a lock to a pool, and freezes. The release on
+ * another connection is dated before the stall, but must not conflict with that grant. Without the
+ * freeze, the release would have run after these writes too.
+ */
+export const patienceMs = 1_000;
+
 /** All that the rule stores about one request. */
 export class Delay {
   state: DelayState = 'in-time';
@@ -34,6 +42,8 @@ export class Delay {
   earliestMs = 0;
   /** The highest committed index that the client's node knew at that time. */
   sinceIndex = 0;
+  /** The same `patienceMs` later, or when the node read the request, if that was earlier. */
+  patientIndex = 0;
   /** The index of an entry that follows or contains its run on this node. */
   ranIndex = 0;
 
@@ -58,8 +68,10 @@ export interface DelayedRequest {
 /** Returns undefined unless the request is late. */
 export function findLateMark({ delay, chain }: DelayedRequest): LateMark | undefined {
   if (delay.state === 'in-time') return undefined;
-  const sinceIndex = Math.max(delay.sinceIndex, chain?.awaitedIndex ?? 0);
-  return { sinceIndex, hasHungUp: delay.state === 'abandoned' };
+  const hasHungUp = delay.state === 'abandoned';
+  const patientIndex = hasHungUp ? 0 : delay.patientIndex;
+  const sinceIndex = Math.max(delay.sinceIndex, patientIndex, chain?.awaitedIndex ?? 0);
+  return { sinceIndex, hasHungUp };
 }
 
 /**

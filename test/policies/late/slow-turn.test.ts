@@ -3,13 +3,16 @@ import { plainReply } from '../../harness/small-client.ts';
 import { SmallCluster } from '../../harness/small-cluster.ts';
 import { LATE, setNx, start } from './delays.ts';
 
-/* See docs/reference/rare-cases.md#an-overloaded-node-freezes. */
+/* See `patienceMs`. */
 
 test.each([
-  { turnMs: 0, isPooled: true, reply: 1 },
-  { turnMs: 110, isPooled: false, reply: 1 },
-  { turnMs: 110, isPooled: true, reply: LATE },
-])('a node freezes after it grants a lock in a turn of $turnMs ms; pool: $isPooled', (row) => {
+  { turnMs: 0, client: 'a pool', reply: 1 },
+  { turnMs: 110, client: 'one connection', reply: 1 },
+  { turnMs: 110, client: 'a pool', reply: 1 },
+  { turnMs: 900, client: 'a pool', reply: 1 },
+  { turnMs: 1_200, client: 'a pool', reply: LATE },
+  { turnMs: 110, client: 'a pool that hangs up', reply: LATE },
+])('a node grants a lock to $client in a turn of $turnMs ms, and freezes', (row) => {
   const { cluster } = start();
   const node = cluster.node(2);
   const [first, second] = [node.open(), node.open()];
@@ -25,7 +28,12 @@ test.each([
   });
   expect(plainReply(granted)).toBe('OK');
   cluster.run(4_500);
-  const released = cluster.resume(2, () => (row.isPooled ? second : first).run('DEL', 'k'));
+  const releasing = row.client === 'one connection' ? first : second;
+  const released = cluster.resume(2, () => {
+    const answer = releasing.run('DEL', 'k');
+    if (row.client === 'a pool that hangs up') releasing.connection.endInput();
+    return answer;
+  });
   cluster.run(1_500);
   expect(plainReply(released)).toEqual(row.reply);
 });
