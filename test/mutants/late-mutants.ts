@@ -125,7 +125,7 @@ export const lateMutants: readonly Mutant[] = [
     from: 'turn.horizon.arrivalMsOn(this.session.acceptedMs)',
     to: 'turn.nowMs',
   }),
-  compared('endless-patience', 'all writes that a node knows at the end of a pause are older', 1, {
+  compared('endless-patience', 'all writes that a node knows at the end of a pause are older', 8, {
     file: 'src/routing/forward-queue.ts',
     from: 'share.earliestMs + patienceMs',
     to: 'Infinity',
