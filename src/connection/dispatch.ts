@@ -87,13 +87,16 @@ export class Dispatcher {
     if (entry === undefined) return undefined;
     const { command } = entry;
     const isAlone = entry.mayRunAlone && mustRunAlone(connection, command);
+    if (isAlone && this.#answerFromReplica(connection, command, args)) return undefined;
     if (isAlone && share.count > 0) return 'no-request';
     // A rollback can't undo the commands that use the session, so they get no trial.
     const queue = command.name === 'exec' ? session.transaction?.queue : undefined;
     if (queue?.some(({ command }) => isReport(command)) && !this.#turn.isRunningSlow) return 'slow';
+    if (queue?.some(({ command }) => command.runs === 'meta')) share.scriptsCheckedBytes = 0;
     const request = this.#run(connection, command, args);
     if (!isAlone || request === undefined) return undefined;
     share.pauseBehind(request);
+    checkScriptsWith(connection, request);
     // No later request has run, so no other reply can take the place of an omitted one.
     if (command.inOutage === 'setup' && !request.isAnswered) hangUpOnFailure(connection, request);
     return undefined;
@@ -139,8 +142,34 @@ export class Dispatcher {
     return this.#queue(connection, transaction, command, args);
   }
 
-  /** Returns the request of a command whose reply may not be known yet. */
-  #run(connection: Connection, command: Command, args: readonly ByteString[]): Request | undefined {
+  /**
+   * Answers SCRIPT LOAD or SCRIPT EXISTS of known scripts, and returns whether it did. A starting
+   * StackExchange.Redis sends SCRIPT LOAD before every EVAL, and each would cost a commit if it
+   * ran alone. See `checkScriptsWith` for why the replica may answer.
+   */
+  #answerFromReplica(
+    connection: Connection,
+    command: Command,
+    args: readonly ByteString[],
+  ): boolean {
+    const requestEnd = connection.receivedBytes - connection.queryBytes;
+    if (requestEnd > connection.share.scriptsCheckedBytes) return false;
+    const reply = this.#router?.findScriptReply(command, args);
+    if (reply !== undefined) this.#run(connection, command, args, reply);
+    return reply !== undefined;
+  }
+
+  /**
+   * Returns the request of a command whose reply may not be known yet.
+   *
+   * @param knownReply set if the command needs no leader
+   */
+  #run(
+    connection: Connection,
+    command: Command,
+    args: readonly ByteString[],
+    knownReply?: Reply,
+  ): Request | undefined {
     const { session } = connection;
     session.lastCommandName = command.name;
     const { monitors } = this.#observer;
@@ -152,7 +181,8 @@ export class Dispatcher {
     const beganMicros = this.#turn.begin();
     let request: Request | undefined;
     let reply: Reply;
-    if (command.runs === 'session') {
+    if (knownReply !== undefined) reply = knownReply;
+    else if (command.runs === 'session') {
       reply = runInSession(command, connection.context, args);
       request = connection.takeRequest();
     } else {
@@ -236,6 +266,23 @@ function hangUpOnFailure(connection: Connection, request: Request): void {
   request.addStep((reply, next) =>
     next(hangsUp(connection, request.command, reply) ? NONE : reply),
   );
+}
+
+/**
+ * Lets a request that runs alone vouch for the commands that the connection has already received.
+ *
+ * Suppose that a client sends SCRIPT LOAD after another node has acknowledged a SCRIPT FLUSH. This
+ * node's replica may still have the script, so it must not answer. But the reply of the leader of
+ * partition 0 names its last script change. Once the replica has applied that change, it has every
+ * flush that was acknowledged before those commands arrived.
+ */
+function checkScriptsWith({ share, receivedBytes }: Connection, request: Request): void {
+  share.scriptsCheckedBytes = 0;
+  if (request.command?.group !== 'scripting' || request.isAnswered) return;
+  request.addStep((reply, next) => {
+    if (reply.kind !== 'error') share.scriptsCheckedBytes = receivedBytes;
+    next(reply);
+  });
 }
 
 /**

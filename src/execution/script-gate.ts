@@ -1,11 +1,12 @@
 import { asciiLower, type ByteString } from '../base/byte-string.ts';
 import { limits } from '../base/limits.ts';
+import type { Command } from '../commands/command.ts';
 import { commandsOf, type ForwardedCommand, type Work } from '../commands/connection/work.ts';
 import type { ServerPort } from '../commands/context.ts';
 import { isScriptCached, sha1OfScript } from '../commands/scripting/script-sources.ts';
 import type { WaitClock } from '../partition/log-clock.ts';
 import type { Partition } from '../partition/partition.ts';
-import type { ErrorReply, Reply } from '../resp/reply.ts';
+import { array, bulk, type ErrorReply, ONE, type Reply } from '../resp/reply.ts';
 import type { Request } from './request.ts';
 
 export interface ScriptGateOptions {
@@ -80,6 +81,26 @@ export class ScriptGate {
     const isKnown = ({ args: [name = '', sha1 = ''] }: ForwardedCommand): boolean =>
       bySource.has(asciiLower(name)) || isScriptCached(meta.keyspace, sha1);
     return calls.every(isKnown) || this.#hasCaughtUp(request.work);
+  }
+
+  /**
+   * Returns the reply to SCRIPT LOAD or SCRIPT EXISTS if the replica has the scripts, and has
+   * applied the last change that this node has heard of.
+   */
+  findReply({ name }: Command, args: readonly ByteString[]): Reply | undefined {
+    const { meta, server } = this.#options;
+    const { keyspace } = meta;
+    // The next leader may lack a script that isn't committed.
+    if (meta.appliedIndex < this.#seenIndex || keyspace.hasUncommitted) return undefined;
+    if (name === 'script|load') {
+      const sha1 = sha1OfScript(server, args[2] ?? '');
+      return isScriptCached(keyspace, sha1) ? bulk(sha1) : undefined;
+    }
+    if (name !== 'script|exists') return undefined;
+    // An earlier EVAL of the connection may still add a script that is missing now.
+    const sha1s = args.slice(2);
+    const areKnown = sha1s.every((sha1) => isScriptCached(keyspace, sha1));
+    return areKnown ? array(sha1s.map(() => ONE)) : undefined;
   }
 
   /** Stores the scripts from EVAL calls that the cluster may not know. The reply waits for that. */

@@ -2,6 +2,7 @@ import type { ByteString } from '../base/byte-string.ts';
 import { assert, assertNever } from '../base/errors.ts';
 import { limits } from '../base/limits.ts';
 import {
+  type Command,
   type CommandTable,
   keysOf,
   type PartitionCommand,
@@ -202,6 +203,11 @@ export class Router {
     const context = this.partitions.findFor(command, args);
     if (context === undefined || isSessionLock(command, args)) return false;
     return share.chains[context.partition.id]?.last?.isOpenWait === true;
+  }
+
+  /** See `ScriptGate.findReply`. */
+  findScriptReply(command: Command, args: readonly ByteString[]): Reply | undefined {
+    return this.#gate.findReply(command, args);
   }
 
   /** KPOLL: returns the results of the connection's waits with `ASYNC`. */
@@ -483,7 +489,10 @@ export class Router {
       ? workOf(session, withoutHeartbeat(args), sessionIdOf(id))
       : workOf(session, args, cancellableIdOf(id));
     const request = new Request(work, command);
-    if (waitMs !== undefined) this.waits.add(request, waitMs);
+    if (waitMs !== undefined) {
+      this.waits.add(request, waitMs);
+      share.scriptsCheckedBytes = 0;
+    }
     if (request.isDone) return request;
     if (!isForConnection) return this.#submit(context, request, share);
     const needsHeartbeats = work.args.length < args.length;

@@ -45,6 +45,11 @@ export class Share {
   remoteSocket: { readonly destroyed: boolean } | undefined;
   /** The earliest time at which the command that is being dispatched may have reached the node. */
   earliestMs = 0;
+  /**
+   * How many bytes the connection had received when it last asked the leader of partition 0 about
+   * scripts. It is 0 after a command that may flush them, or wait until another client has.
+   */
+  scriptsCheckedBytes = 0;
   readonly isOwnDelay: ShareOwner['isOwnDelay'];
   readonly #pool: SharePool;
   readonly #onChange: () => void;
