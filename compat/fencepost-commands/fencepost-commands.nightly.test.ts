@@ -7,6 +7,7 @@ import { installedVersion } from '../harness/installed-version.ts';
 import { targetHasTokens } from '../harness/target.ts';
 import { describeForwardedClient } from '../suites/cluster-suite.ts';
 import { describeLockClient } from '../suites/contract-suite.ts';
+import { describeFirstBurst } from '../suites/first-burst.ts';
 
 /** Sends KLOCK, KEXTEND and KUNLOCK with a client that doesn't know them. */
 const fencepostCommands: LockClient = {
@@ -39,4 +40,5 @@ const fencepostCommands: LockClient = {
 describe.skipIf(!targetHasTokens)('Fencepost commands', () => {
   describeLockClient(fencepostCommands, import.meta.url);
   describeForwardedClient(fencepostCommands);
+  describeFirstBurst(fencepostCommands);
 });

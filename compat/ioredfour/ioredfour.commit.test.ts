@@ -5,6 +5,7 @@ import type { Endpoint, HeldLock, LockClient, LockSession } from '../adapters/lo
 import { installedVersion } from '../harness/installed-version.ts';
 import { startTarget } from '../harness/target.ts';
 import { describeConfirmingClient, describeFailover } from '../suites/cluster-suite.ts';
+import { describeFirstBurst } from '../suites/first-burst.ts';
 
 /* With `minReplications`, ioredfour sends WAIT after each acquisition, and gives up without it. */
 
@@ -28,6 +29,7 @@ describe(`${ioredfour.name} ${ioredfour.version}`, () => {
 
 describe('nightly', { tags: 'nightly' }, () => {
   describeConfirmingClient(ioredfour);
+  describeFirstBurst(ioredfour);
   describeFailover(ioredfour);
 });
 

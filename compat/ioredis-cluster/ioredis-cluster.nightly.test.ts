@@ -3,6 +3,7 @@ import type { LockClient } from '../adapters/lock-client.ts';
 import { openRecipeSession } from '../adapters/plain-recipe.ts';
 import { installedVersion } from '../harness/installed-version.ts';
 import { describeClusterClient } from '../suites/cluster-suite.ts';
+import { describeFirstBurst } from '../suites/first-burst.ts';
 
 const ioredisCluster: LockClient = {
   name: 'ioredis (Cluster)',
@@ -26,3 +27,4 @@ const ioredisCluster: LockClient = {
 };
 
 describeClusterClient(ioredisCluster);
+describeFirstBurst(ioredisCluster);

@@ -4,6 +4,7 @@ import { installedVersion } from '../harness/installed-version.ts';
 import { describeForwardedClient } from '../suites/cluster-suite.ts';
 import { describeConnection } from '../suites/connection-contract.ts';
 import { describeLockClient } from '../suites/contract-suite.ts';
+import { describeFirstBurst } from '../suites/first-burst.ts';
 
 const ioredis5: IoredisVersion = {
   version: installedVersion('ioredis5'),
@@ -13,4 +14,5 @@ const ioredis5: IoredisVersion = {
 
 describeLockClient(ioredisLocks(ioredis5), import.meta.url);
 describeForwardedClient(ioredisLocks(ioredis5));
+describeFirstBurst(ioredisLocks(ioredis5));
 describeConnection(ioredisConnection(ioredis5));

@@ -5,6 +5,7 @@ import { installedVersion } from '../harness/installed-version.ts';
 import { describeForwardedClient, leaderFaults } from '../suites/cluster-suite.ts';
 import { describeConnection } from '../suites/connection-contract.ts';
 import { describeLockClient } from '../suites/contract-suite.ts';
+import { describeFirstBurst } from '../suites/first-burst.ts';
 
 const ioredis6: IoredisVersion = {
   version: installedVersion('ioredis6'),
@@ -15,5 +16,6 @@ const ioredis6: IoredisVersion = {
 describeLockClient(ioredisLocks(ioredis6), import.meta.url);
 describe('nightly', { tags: 'nightly' }, () => {
   describeForwardedClient(ioredisLocks(ioredis6), leaderFaults);
+  describeFirstBurst(ioredisLocks(ioredis6));
 });
 describeConnection(ioredisConnection(ioredis6));

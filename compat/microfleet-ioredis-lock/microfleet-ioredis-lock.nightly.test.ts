@@ -16,6 +16,7 @@ import {
 import { installedVersion } from '../harness/installed-version.ts';
 import { describeForwardedClient } from '../suites/cluster-suite.ts';
 import { describeLockClient } from '../suites/contract-suite.ts';
+import { describeFirstBurst } from '../suites/first-burst.ts';
 
 const microfleetIoredisLock: LockClient = {
   name: '@microfleet/ioredis-lock',
@@ -58,3 +59,4 @@ function isRefusal(error: unknown): boolean {
 
 describeLockClient(microfleetIoredisLock, import.meta.url);
 describeForwardedClient(microfleetIoredisLock);
+describeFirstBurst(microfleetIoredisLock);

@@ -3,6 +3,7 @@ import type { LockClient } from '../adapters/lock-client.ts';
 import { openRecipeSession } from '../adapters/plain-recipe.ts';
 import { installedVersion } from '../harness/installed-version.ts';
 import { describeClusterClient } from '../suites/cluster-suite.ts';
+import { describeFirstBurst } from '../suites/first-burst.ts';
 
 const nodeRedisCluster: LockClient = {
   name: 'redis (node-redis, createCluster)',
@@ -24,3 +25,4 @@ const nodeRedisCluster: LockClient = {
 };
 
 describeClusterClient(nodeRedisCluster);
+describeFirstBurst(nodeRedisCluster);

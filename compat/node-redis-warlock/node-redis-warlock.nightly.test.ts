@@ -4,6 +4,7 @@ import { type LockClient, pollMs, triesWithin } from '../adapters/lock-client.ts
 import { installedVersion } from '../harness/installed-version.ts';
 import { describeForwardedClient } from '../suites/cluster-suite.ts';
 import { describeLockClient } from '../suites/contract-suite.ts';
+import { describeFirstBurst } from '../suites/first-burst.ts';
 
 type Warlock = ReturnType<typeof createWarlock>;
 type Unlock = Parameters<Parameters<Warlock['optimistic']>[4]>[1];
@@ -70,3 +71,4 @@ function release(unlock: Unlock): Promise<boolean> {
 
 describeLockClient(nodeRedisWarlock, import.meta.url);
 describeForwardedClient(nodeRedisWarlock);
+describeFirstBurst(nodeRedisWarlock);

@@ -8,6 +8,7 @@ import { installedVersion } from '../harness/installed-version.ts';
 import { describeForwardedClient } from '../suites/cluster-suite.ts';
 import { describeConnection } from '../suites/connection-contract.ts';
 import { describeLockClient } from '../suites/contract-suite.ts';
+import { describeFirstBurst } from '../suites/first-burst.ts';
 
 const nodeRedis4: NodeRedisVersion = {
   version: installedVersion('redis4'),
@@ -18,4 +19,5 @@ const nodeRedis4: NodeRedisVersion = {
 
 describeLockClient(nodeRedisLocks(nodeRedis4), import.meta.url);
 describeForwardedClient(nodeRedisLocks(nodeRedis4));
+describeFirstBurst(nodeRedisLocks(nodeRedis4));
 describeConnection(nodeRedisConnection(nodeRedis4));

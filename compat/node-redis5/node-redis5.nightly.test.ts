@@ -8,6 +8,7 @@ import { installedVersion } from '../harness/installed-version.ts';
 import { describeForwardedClient } from '../suites/cluster-suite.ts';
 import { describeConnection } from '../suites/connection-contract.ts';
 import { describeLockClient } from '../suites/contract-suite.ts';
+import { describeFirstBurst } from '../suites/first-burst.ts';
 
 const nodeRedis5: NodeRedisVersion = {
   version: installedVersion('redis5'),
@@ -18,4 +19,5 @@ const nodeRedis5: NodeRedisVersion = {
 
 describeLockClient(nodeRedisLocks(nodeRedis5), import.meta.url);
 describeForwardedClient(nodeRedisLocks(nodeRedis5));
+describeFirstBurst(nodeRedisLocks(nodeRedis5));
 describeConnection(nodeRedisConnection(nodeRedis5));

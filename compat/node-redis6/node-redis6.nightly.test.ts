@@ -8,6 +8,7 @@ import { installedVersion } from '../harness/installed-version.ts';
 import { describeForwardedClient } from '../suites/cluster-suite.ts';
 import { describeConnection } from '../suites/connection-contract.ts';
 import { describeLockClient } from '../suites/contract-suite.ts';
+import { describeFirstBurst } from '../suites/first-burst.ts';
 
 const nodeRedis6: NodeRedisVersion = {
   version: installedVersion('redis6'),
@@ -18,4 +19,5 @@ const nodeRedis6: NodeRedisVersion = {
 
 describeLockClient(nodeRedisLocks(nodeRedis6), import.meta.url);
 describeForwardedClient(nodeRedisLocks(nodeRedis6));
+describeFirstBurst(nodeRedisLocks(nodeRedis6));
 describeConnection(nodeRedisConnection(nodeRedis6));

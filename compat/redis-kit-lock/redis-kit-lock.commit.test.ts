@@ -13,6 +13,7 @@ import { installedVersion } from '../harness/installed-version.ts';
 import { findToken } from '../harness/lock-observer.ts';
 import { describeForwardedClient } from '../suites/cluster-suite.ts';
 import { describeLockClient } from '../suites/contract-suite.ts';
+import { describeFirstBurst } from '../suites/first-burst.ts';
 import { describeDatabaseList, describeRedlockList } from '../suites/redlock-list-suite.ts';
 
 /*
@@ -76,6 +77,7 @@ async function acquire(
 describe('nightly', { tags: 'nightly' }, () => {
   describeLockClient(redisKitLock, import.meta.url);
   describeForwardedClient(redisKitLock);
+  describeFirstBurst(redisKitLock);
   const listOptions = { takesSeveralKeys: true, lacksTimeout: true };
   describeDatabaseList(redisKitLock, listOptions);
   describeRedlockList(redisKitLock, listOptions);

@@ -13,6 +13,7 @@ import {
 } from '../suites/cluster-suite.ts';
 import { acquireContended } from '../suites/contract.ts';
 import { describeLockClient } from '../suites/contract-suite.ts';
+import { describeFirstBurst } from '../suites/first-burst.ts';
 import {
   describeDatabaseList,
   describeListOfClientPorts,
@@ -172,6 +173,7 @@ describeLockClient(redisSemaphoreRefreshing, import.meta.url, {
   listing: 'refreshing-commands.txt',
 });
 describeForwardedClient(redisSemaphore, leaderFaults);
+describeFirstBurst(redisSemaphore);
 if (runsAllFaults) describeFailover(redisSemaphoreRefreshing);
 
 const redlockMutex = { ...redisSemaphore, name: 'redis-semaphore (RedlockMutex)' };

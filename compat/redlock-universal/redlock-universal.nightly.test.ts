@@ -17,6 +17,7 @@ import { databasesOption } from '../adapters/redlock.ts';
 import { installedVersion } from '../harness/installed-version.ts';
 import { describeForwardedClient } from '../suites/cluster-suite.ts';
 import { describeLockClient } from '../suites/contract-suite.ts';
+import { describeFirstBurst } from '../suites/first-burst.ts';
 import { describeDatabaseList, describeRedlockList } from '../suites/redlock-list-suite.ts';
 
 /** Uses node-redis 6, so that a lock library is also tested over RESP3. */
@@ -91,5 +92,6 @@ function isRefusal(error: unknown): boolean {
 
 describeLockClient(redlockUniversal, import.meta.url);
 describeForwardedClient(redlockUniversal);
+describeFirstBurst(redlockUniversal);
 describeDatabaseList(redlockUniversal);
 describeRedlockList(redlockUniversal);

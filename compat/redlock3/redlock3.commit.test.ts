@@ -13,6 +13,7 @@ import { connectToAll, quitAll, readToken } from '../adapters/redlock.ts';
 import { installedVersion } from '../harness/installed-version.ts';
 import { describeForwardedClient } from '../suites/cluster-suite.ts';
 import { describeLockClient } from '../suites/contract-suite.ts';
+import { describeFirstBurst } from '../suites/first-burst.ts';
 import { describeDatabaseList, describeRedlockList } from '../suites/redlock-list-suite.ts';
 
 const redlock3: LockClient = {
@@ -55,6 +56,7 @@ function isLockError(error: unknown): boolean {
 describe('nightly', { tags: 'nightly' }, () => {
   describeLockClient(redlock3, import.meta.url);
   describeForwardedClient(redlock3);
+  describeFirstBurst(redlock3);
   describeDatabaseList(redlock3);
   describeRedlockList(redlock3);
 });

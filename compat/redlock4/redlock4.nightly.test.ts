@@ -1,5 +1,6 @@
 import { describeForwardedClient } from '../suites/cluster-suite.ts';
 import { describeLockClient } from '../suites/contract-suite.ts';
+import { describeFirstBurst } from '../suites/first-burst.ts';
 import {
   describeDatabaseList,
   describeListOfClientPorts,
@@ -11,6 +12,7 @@ const redlock4 = redlock4Client();
 
 describeLockClient(redlock4, import.meta.url);
 describeForwardedClient(redlock4);
+describeFirstBurst(redlock4);
 describeDatabaseList(redlock4, { takesSeveralKeys: true });
 describeRedlockList(redlock4, { takesSeveralKeys: true });
 describeListOfClientPorts(redlock4, { takesSeveralKeys: true });

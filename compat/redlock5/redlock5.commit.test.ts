@@ -1,6 +1,7 @@
 import { describe } from 'vitest';
 import { describeForwardedClient, leaderFaults } from '../suites/cluster-suite.ts';
 import { describeLockClient } from '../suites/contract-suite.ts';
+import { describeFirstBurst } from '../suites/first-burst.ts';
 import {
   describeDatabaseList,
   describeDatabaseListInClusterMode,
@@ -15,6 +16,7 @@ const listOptions = { takesSeveralKeys: true, returnsAtMajority: true };
 describe('nightly', { tags: 'nightly' }, () => {
   describeLockClient(redlock5, import.meta.url);
   describeForwardedClient(redlock5, leaderFaults);
+  describeFirstBurst(redlock5);
   describeDatabaseList(redlock5, listOptions);
   describeDatabaseListInClusterMode(redlock5, listOptions);
   describeListOfClientPorts(redlock5, listOptions);
