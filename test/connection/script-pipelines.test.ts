@@ -114,7 +114,7 @@ describe.each([1, 2])('a replica that has missed a flush, while node %i has the 
     exchangeWithStaleReplica();
     expect(plainReply(flush)).toBe('OK');
 
-    const answers = lines.map((line) => client.say(line));
+    const answers = pipeline(client, lines);
     exchangeWithStaleReplica();
     expect(cluster.node(3).partition(0).keyspace.findScript(sha1)).toBe(source);
     expect(answers.map(plainReply)).toEqual(replies);
