@@ -476,7 +476,11 @@ export class World {
   get #isFlawless(): boolean {
     if (!this.network.isFlawless) return false;
     const leaders = this.#leaders;
-    const areAllUp = this.roster.active.every(({ status }) => status === 'up');
+    // A node that has lost its data answers CLUSTERDOWN until each partition has admitted it again.
+    const areAllUp = this.roster.active.every(({ status, process }) => {
+      const hasData = process?.partitions.every(({ raft }) => raft.configuration.voters.length > 0);
+      return status === 'up' && hasData;
+    });
     const isSettled = areAllUp && leaders !== undefined && leaders === this.#lastLeaders;
     return isSettled && this.#wasCalmSince(this.scheduler.nowMicros);
   }
