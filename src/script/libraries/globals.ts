@@ -387,8 +387,7 @@ function compiled(machine: Machine, source: string, chunkName: string): LuaValue
   const code = compileChunk(source, { chunk, globals, meter: machine });
   machine.leaveCall(compilerStackUnits);
   if (code instanceof ChunkTooLong) {
-    // The error of the compiler quotes the source, which may contain a value.
-    machine.host.noteRefusal(ownError('size', 'ERR a script loaded code that is too long'));
+    machine.host.noteRefusal(ownError('size', `ERR ${code.limitText}`));
   }
   if ('message' in code) return [undefined, machine.newString(code.message)];
   return [new LuaFunction(undefined, code)];

@@ -33,7 +33,15 @@ export class LuaSyntaxError {
 }
 
 /** The chunk exceeds a limit that Redis doesn't have. */
-export class ChunkTooLong extends LuaSyntaxError {}
+export class ChunkTooLong extends LuaSyntaxError {
+  /** The message without the chunk's name, which may quote the source. */
+  readonly limitText: string;
+
+  constructor(chunk: Chunk, line: number, limitText: string) {
+    super(chunk, line, limitText);
+    this.limitText = limitText;
+  }
+}
 
 const tokenSteps = 4;
 

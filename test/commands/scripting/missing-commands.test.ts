@@ -40,6 +40,7 @@ test.each([
   `redis.call('set', string.rep('k', ${limits.keyBytesMax + 1}), 1)`,
   `redis.call('sadd', 'set', string.rep('m', ${limits.keyBytesMax + 1}))`,
   `redis.call('hrandfield', 'lock', -${limits.elementCountMax + 1})`,
+  "assert(loadstring('return ' .. string.rep('1+', 3000) .. '1'))",
   'local function dive(n) return n == 0 and 0 or 1 + dive(n - 1) end dive(1000)',
 ])('a script that ends on a limit that Redis lacks is undone: %s', (rest) => {
   expect(outcomeOf(rest)).toEqual(['error', 0]);
