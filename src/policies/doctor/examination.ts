@@ -146,6 +146,7 @@ export class Examination {
       case 'delete':
         return this.#examineBlindCall(call, 'release');
       case 'store':
+        this.#noteCondition(call);
         this.#examineFill(call);
         return this.#examineNamedLapses(call);
       case 'lock':
@@ -486,6 +487,17 @@ export class Examination {
     }
   }
 
+  /** A lease itself records only that its key was free, and not a comparison. */
+  #noteCondition({ db, args }: Call): void {
+    const key = args[1] ?? '';
+    const hasComparison =
+      args.length > 4 && args.some((arg, at) => at > 2 && /^ifd?eq$/i.test(arg));
+    if (!hasComparison && !this.#watches({ db, key })) return;
+    const lease = this.keyspace.findStored(db, key);
+    if (lease !== undefined && isGrantTo(lease, this.#work.caller))
+      this.state.recent.noteCompared(lease);
+  }
+
   /* Lapsed holders whose request has changed nothing. */
 
   /** Examines a call that names no owner, such as DEL or EXPIRE. */
@@ -576,7 +588,7 @@ export class Examination {
     if (intent === 'acquire') return this.#report.retried(lapse);
     // Several lapses of a key can have the same owner, but the request is lapsed only once.
     if (this.#report.hasJudged(lapse.lease.key)) return;
-    this.#report.lapsed(suspicionOfNamed(lapse), intent);
+    this.#report.lapsed(suspicionOfNamed(this, lapse), intent);
   }
 
   /** False also if encounters were dropped: a key that the request has freed would seem missed. */

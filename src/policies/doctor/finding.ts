@@ -39,7 +39,7 @@ export interface Evidence {
   readonly isGuarded: boolean;
   /** Set if a correct program could have sent the same requests. */
   readonly isPossible?: boolean;
-  /** Set if its lease was stored without a condition; see `isPlainValue` in `owners.ts`. */
+  /** Set if its lease was stored without a condition; see `RecentRequests.isPlainValue`. */
   readonly isPlainValue?: boolean;
   /** Set if it proves an earlier finding that was only possible, so that it isn't counted again. */
   readonly isRepeated?: boolean;

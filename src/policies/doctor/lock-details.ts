@@ -9,7 +9,7 @@ import { kindOf } from '../../keyspace/key-kind.ts';
 import type { Lease } from '../../keyspace/lease.ts';
 import { array, bulk, bulkOrNull, integer, map, NULL, type Reply } from '../../resp/reply.ts';
 import { isHeldByList } from '../redlock/vote-record.ts';
-import { isStillWanted } from './activity.ts';
+import { type Extension, isStillWanted } from './activity.ts';
 import { findAcquirer, isSameClient } from './client.ts';
 import type { Doctor } from './doctor.ts';
 import { describeGroup } from './kdoctor.ts';
@@ -68,7 +68,7 @@ export class LockDetails implements LockActivity {
   holdDetailsOf(context: KeyContext, lease: Lease, hold: Hold): Fields {
     const { extensions } = this.#doctor;
     const { nowMs } = context.keyspace;
-    const last = extensions.findLast(lease, hold);
+    const last = this.#findLastExtension(context, lease, hold);
     const knownSinceMs = lease.key.length <= limits.lockBytesMax ? extensions.knownSinceMs : nowMs;
     const isList = this.#isHeldByList(context, lease);
     // A list has a connection to each node, and a later vote moves the expiry too.
@@ -94,6 +94,17 @@ export class LockDetails implements LockActivity {
     // Clients may have been blocked before the present holders came, as at a busy semaphore.
     const sinceMs = Math.max(Math.min(...times), heldSinceMs(lease));
     return Math.max(0, context.keyspace.nowMs - sinceMs);
+  }
+
+  /** A list that has lost the connection for one database still extends its other copies. */
+  #findLastExtension({ keyspace }: KeyContext, lease: Lease, hold: Hold): Extension | undefined {
+    const { copies, extensions } = this.#doctor;
+    const found = copies.databasesOf(lease).flatMap((db) => {
+      if (db === lease.db) return extensions.findLast(lease, hold) ?? [];
+      const copy = keyspace.findStored(db, lease.key);
+      return copies.haveOneHolder(lease, copy) ? (extensions.findLast(copy, copy) ?? []) : [];
+    });
+    return found.sort((one, other) => one.atMs - other.atMs).at(-1);
   }
 
   /** Returns whether a Redlock library holds the lock through several addresses. */

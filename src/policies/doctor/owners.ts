@@ -2,7 +2,7 @@ import type { ByteString } from '../../base/byte-string.ts';
 import { limits } from '../../base/limits.ts';
 import { isMinimumHold } from '../../base/minimum-hold.ts';
 import { collectionOf } from '../../keyspace/collections/packed.ts';
-import { grantedAtMs, isAcquired } from '../../keyspace/grant.ts';
+import { grantedAtMs } from '../../keyspace/grant.ts';
 import { type Lease, NEVER } from '../../keyspace/lease.ts';
 import { looksRandom, mayContainRandom } from './random-owners.ts';
 
@@ -14,15 +14,6 @@ export function looksLikeData(value: ByteString): boolean {
   if (value.length > limits.randomOwnerBytesMax) return true;
   const start = dataStarts.find((each) => value.startsWith(each));
   return start !== undefined && (!start.endsWith(':') || /^.:\d+:["{]/.test(value));
-}
-
-/**
- * Returns whether a string was stored without a condition, as the ID of a debounce is. Its writer
- * must expect that another client overwrites it. Symfony's lock is a sorted set that a script fills
- * without a visible condition, so collections don't count.
- */
-export function isPlainValue(lease: Lease): boolean {
-  return lease.type === 'string' && !isAcquired(lease);
 }
 
 /** Returns whether a change has incremented or decremented the value. */

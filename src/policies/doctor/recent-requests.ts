@@ -1,7 +1,7 @@
 import { type ByteString, truncate } from '../../base/byte-string.ts';
 import { limits } from '../../base/limits.ts';
 import { RecentMap } from '../../base/recent-map.ts';
-import { grantedAtMs } from '../../keyspace/grant.ts';
+import { grantedAtMs, isAcquired } from '../../keyspace/grant.ts';
 import type { Holder, Lease } from '../../keyspace/lease.ts';
 import { type Client, hasOwnName } from './client.ts';
 import { patternIdOf } from './habits.ts';
@@ -35,6 +35,8 @@ export class RecentRequests {
   readonly #refusals: RecentMap<ByteString, { key: ByteString; atMs: number }>;
   readonly #checkers: RecentMap<ByteString, true>;
   readonly #marks: RecentMap<number, LeaseMark>;
+  /** The tokens of the strings that were stored with IFEQ, or after WATCH. */
+  readonly #compared: RecentMap<number, true>;
   #hasReadings = false;
   #failovers: readonly Failover[] = [];
 
@@ -43,6 +45,7 @@ export class RecentRequests {
     this.#refusals = new RecentMap(countMax);
     this.#checkers = new RecentMap(countMax);
     this.#marks = new RecentMap(countMax);
+    this.#compared = new RecentMap(countMax);
   }
 
   get hasReadings(): boolean {
@@ -88,6 +91,19 @@ export class RecentRequests {
 
   findMark({ token }: Lease): LeaseMark | undefined {
     return this.#marks.find(token);
+  }
+
+  noteCompared({ token }: Lease): void {
+    this.#compared.set(token, true, 1);
+  }
+
+  /**
+   * Returns whether a string was stored without a condition, as the ID of a debounce is. Its writer
+   * must expect that another client overwrites it. Symfony's lock is a sorted set that a script
+   * fills without a visible condition, so collections don't count.
+   */
+  isPlainValue(lease: Lease): boolean {
+    return lease.type === 'string' && !isAcquired(lease) && !this.#compared.find(lease.token);
   }
 
   noteFailover(failover: Failover): void {

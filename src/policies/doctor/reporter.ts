@@ -10,7 +10,7 @@ import { type Finding, type FindingFields, type FindingKind, findingOf } from '.
 import { findHandover, weightMax, withHandovers } from './habits.ts';
 import type { Lapse } from './lapses.ts';
 import type { Ending, LapseUpdate, Note, Victim } from './note.ts';
-import { isExclusive, isPlainValue, looksLikeData } from './owners.ts';
+import { isExclusive, looksLikeData } from './owners.ts';
 import { looksRandom } from './random-owners.ts';
 import type { Suspicion } from './suspicion.ts';
 import {
@@ -319,7 +319,7 @@ export class Reporter {
     const { sender, state } = this.#request;
     const { db, key } = lease;
     const facts = { kind, db, key, client: sender, atMs: state.wallMs };
-    const origin = isPlainValue(lease) && { isPlainValue: true };
+    const origin = state.recent.isPlainValue(lease) && { isPlainValue: true };
     return findingOf({ ...facts, ...origin, ...details }, story);
   }
 

@@ -4,7 +4,7 @@ import { findAcquirer, isSameClient, isSameProcess } from './client.ts';
 import type { Examination } from './examination.ts';
 import { isRegular } from './habits.ts';
 import type { Lapse } from './lapses.ts';
-import { isNumber, isPlainValue, ownersOf } from './owners.ts';
+import { isNumber, ownersOf } from './owners.ts';
 import { looksRandom } from './random-owners.ts';
 import type { Action } from './wording.ts';
 
@@ -45,7 +45,7 @@ export function findSuspicion(
   if (current !== undefined && request.names(ownersOf(current))) {
     // An owner such as `1` says nothing if the lapsed holder had it too.
     if (looksRandom(current.value) || named?.owners[0] !== current.value) return undefined;
-  } else if (named !== undefined && !named.isRetried) return suspicionOfNamed(named);
+  } else if (named !== undefined && !named.isRetried) return suspicionOfNamed(request, named);
 
   const { clients, connections } = state.habitsOf(subject.key);
   if (isRegular(clients)) return undefined;
@@ -72,8 +72,8 @@ export function findSuspicion(
 }
 
 /** Attributes a request to the lapse whose owner it names. */
-export function suspicionOfNamed(lapse: Lapse): Suspicion {
-  return { lapse, isProven: !lapse.hasCommonOwner && !isPlainValue(lapse.lease) };
+export function suspicionOfNamed({ state }: Examination, lapse: Lapse): Suspicion {
+  return { lapse, isProven: !lapse.hasCommonOwner && !state.recent.isPlainValue(lapse.lease) };
 }
 
 function wasOverwritten({ ending, lease }: Lapse): boolean {

@@ -330,7 +330,9 @@ function delayOf({ sender, lapse, atMs }: LapsedRequest, { holder }: Cast): Byte
   const { ending, lease } = lapse;
   if (ending === 'expired' && atMs < lease.expiresAtMs)
     return 'in a request that had arrived in time, but waited inside Fencepost';
-  const ended = isSameProcess(sender, lapse.holder) ? 'its lease' : `the lease of ${holder.full}`;
+  const ended = isSameProcess(sender, lapse.holder)
+    ? 'its own lease'
+    : `the lease of ${holder.full}`;
   return `${durationOf(atMs - lease.expiresAtMs)} after ${ended} had ended`;
 }
 

@@ -70,6 +70,12 @@ test('a Redlock holder is neither closed nor its own rival after a node restart'
   await expect.poll(connection, { timeout: 30_000 }).toBe('closed');
 }, 120_000);
 
+test('a copy shows the extensions of the other copies of its list', async () => {
+  const [, ...others] = await takeList('extended', 'databases');
+  for (const each of others) await each.eval(EXTEND, 1, 'extended', RANDOM_A, 700_000);
+  expect((await holderOf('extended', 1)).extensionText).toMatch(/^It last extended the lease/);
+});
+
 test('a lock in transit is kept on purpose', async () => {
   const client = new FencepostClient({ nodes: [`127.0.0.1:${group.portOf(2)}`] });
   await client.using('export', { ttlMs: 60_000 }, (lock) => lock.handOver({ ttlMs: 600_000 }));

@@ -46,7 +46,7 @@ describe('a late holder', () => {
     clinic.wait(31_000).mailer.say('SET report b NX PX 30000');
     clinic.wait(3_200).billing.eval(RELEASE, 'report a');
     expect(clinic.messages).toEqual([
-      'report: billing (10.0.0.7) tried to release the lock 4.2 s after its lease had ended, ' +
+      'report: billing (10.0.0.7) tried to release the lock 4.2 s after its own lease had ended, ' +
         'when mailer (10.0.0.9) held the lock. First, the 30 s lease of billing expired. Then ' +
         'mailer took the lock.',
     ]);
@@ -242,7 +242,7 @@ describe('a lock is taken away', () => {
         'billing (10.0.0.7) ended the lease of mailer (10.0.0.9). First, ' +
         'mailer took the lock. Then billing was refused the lock, and released it anyway. Then ' +
         'cron (10.0.0.5) held the lock for a while. Then mailer ' +
-        'tried to release the lock 200 ms after its lease had ended.',
+        'tried to release the lock 200 ms after its own lease had ended.',
     );
   });
 

@@ -57,7 +57,7 @@ const cases: Record<string, Case> = {
   'a late DEL': {
     kind: 'lock-taken-away',
     play: (clinic) => clinic.handOver().billing.say('DEL k'),
-    verdict: `${billing} released the lock of ${mailer} 500 ms after its lease had ended.`,
+    verdict: `${billing} released the lock of ${mailer} 500 ms after its own lease had ended.`,
     events: ['of billing expired', 'mailer took'],
   },
   'two processes that end the leases of each other': {
@@ -73,8 +73,8 @@ const cases: Record<string, Case> = {
       two.say('DEL k');
     },
     verdict:
-      'billing-2 (10.0.0.2) released the lock of billing-1 (10.0.0.1) 3.2 s after its lease had ' +
-      'ended.',
+      'billing-2 (10.0.0.2) released the lock of billing-1 (10.0.0.1) 3.2 s after its own lease ' +
+      'had ended.',
     events: [
       'an earlier lease of billing-1 ended',
       'billing-2 took the lock',
@@ -131,7 +131,7 @@ const cases: Record<string, Case> = {
   'a late release script': {
     kind: 'late-holder',
     play: (clinic) => clinic.handOver().billing.eval(RELEASE, 'k a'),
-    verdict: `${billing} tried to release the lock 500 ms after its lease had ended, when mailer`,
+    verdict: `${billing} tried to release the lock 500 ms after its own lease had ended, when`,
     events: ['of billing expired', 'mailer took'],
   },
   'a late DEL that the guard blocks': {

@@ -41,6 +41,18 @@ describe('the end of a value that was stored without a condition is no alert', (
   });
 });
 
+test.each([
+  ['IFEQ', ['SET k old', `SET k ${RANDOM_A} IFEQ old PX 1000`]],
+  ['WATCH', ['WATCH k', 'GET k', 'MULTI', `SET k ${RANDOM_A} PX 1000`, 'EXEC']],
+])('a late holder is serious if it has taken its lock with %s', (_, lines) => {
+  const outcome = outcomeOf((clinic) => {
+    for (const line of lines) clinic.billing.say(line);
+    clinic.wait(1_500).mailer.say(`SET k ${RANDOM_B} NX PX 9000`);
+    clinic.billing.eval(RELEASE, `k ${RANDOM_A}`);
+  });
+  expect(outcome.summary).toEqual(['late-holder billing 1 !']);
+});
+
 test('a lock stays a lock if a script extends it with a plain SET, as node-redlock does', () => {
   const set = "return redis.call('set', KEYS[1], ARGV[1], 'PX', 1000)";
   const outcome = outcomeOf((clinic) => {
@@ -72,8 +84,8 @@ test('a late extension is described without a claim about the work of its holder
   const clinic = new Clinic().handOver().wait(2_500);
   clinic.billing.eval(EXTEND, 'k a 1000');
   expect(clinic.messages).toEqual([
-    'k: billing (10.0.0.7) tried to extend the lock 3 s after its lease had ended, when mailer ' +
-      '(10.0.0.9) held the lock. First, the 1 s lease of billing expired. Then mailer took the ' +
-      'lock.',
+    'k: billing (10.0.0.7) tried to extend the lock 3 s after its own lease had ended, when ' +
+      'mailer (10.0.0.9) held the lock. First, the 1 s lease of billing expired. Then mailer ' +
+      'took the lock.',
   ]);
 });
