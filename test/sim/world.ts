@@ -478,7 +478,8 @@ export class World {
     const leaders = this.#leaders;
     // A node that has lost its data answers CLUSTERDOWN until each partition has admitted it again.
     const areAllUp = this.roster.active.every(({ status, process }) => {
-      const hasData = process?.partitions.every(({ raft }) => raft.configuration.voters.length > 0);
+      const partitions = process?.partitions ?? [];
+      const hasData = partitions.every(({ raft }) => raft.configuration.voters.length > 0);
       return status === 'up' && hasData;
     });
     const isSettled = areAllUp && leaders !== undefined && leaders === this.#lastLeaders;
