@@ -56,15 +56,25 @@ export const force: Action = async (context, [name], options) => {
   return code;
 };
 
-/** Returns the leases with the named tokens, or else those of the lock that `get` shows. */
+/**
+ * Returns the leases with the named tokens, or else those of the lock that `get` shows. `get` shows
+ * a list with the token of its first copy, so that token stands for all copies of its owner.
+ */
 function chooseCopies(
   context: Context,
   copies: readonly Copy[],
   { token, owner }: LockOptions,
 ): readonly Copy[] {
   const owned = copies.filter((copy) => owner === undefined || copy.owner === owner);
-  if (token !== undefined) return owned.filter((copy) => token.includes(copy.token));
-  return findMeantLock(context, locksOf(owned)) ?? [];
+  const locks = locksOf(owned);
+  const meant = findMeantLock(context, locks);
+  if (token === undefined) return meant ?? [];
+  const shown = meant ?? locks.find(isSpread) ?? [];
+  const [first] = shown;
+  // Scripts for 0.6.0 free a copy in database 0 by its token, and must not free the others.
+  const isListToken = token.length === 1 && first?.token === token[0] && first?.db !== 0;
+  if (isListToken) return shown.filter((copy) => copy.owner === first?.owner);
+  return owned.filter((copy) => token.includes(copy.token));
 }
 
 async function forceCopies(

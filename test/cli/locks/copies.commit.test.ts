@@ -81,7 +81,7 @@ test.each([[[]], [['--db', '2']]])('the command of get %j spares a later lease',
   expect([(await paste(stdout)).code, await held()]).toEqual([1, [1, 2, 3]]);
 });
 
-test('--owner frees a list, and --token only the copy with that token', async () => {
+test('--owner frees a list, and the token of a later copy only that copy', async () => {
   await hold([1, 2, 3]);
   expect([(await run('force', 'k', '--owner', rival)).code, await held()]).toEqual([1, [1, 2, 3]]);
   expect([(await run('force', 'k', '--owner', owner)).code, await held()]).toEqual([0, []]);
