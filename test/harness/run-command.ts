@@ -1,4 +1,5 @@
 import { spawn } from 'node:child_process';
+import { join } from 'node:path';
 import { fencepostCommand, productEnvironment } from './product.ts';
 
 /** A command that takes longer is killed, because it probably hangs. */
@@ -17,14 +18,17 @@ export interface RunOptions {
   /** The user ID of the process. Only root can set it. */
   readonly uid?: number;
   readonly env?: Readonly<Record<string, string>>;
+  /** The checkout whose build runs. By default, this one. */
+  readonly build?: string | undefined;
 }
 
 /** Runs `fencepost` until it exits. */
 export async function runFencepost(
   args: readonly string[],
-  { input = '', uid, env = {} }: RunOptions = {},
+  { input = '', uid, env = {}, build }: RunOptions = {},
 ): Promise<CommandResult> {
-  const child = spawn(process.execPath, [fencepostCommand, ...args], {
+  const command = build === undefined ? fencepostCommand : join(build, 'bin/fencepost.js');
+  const child = spawn(process.execPath, [command, ...args], {
     stdio: 'pipe',
     env: { ...productEnvironment(), ...env },
     ...(uid === undefined ? {} : { uid }),

@@ -26,7 +26,7 @@ for (const name of ownNames) {
  */
 export async function runMain(
   args: readonly string[],
-  { input = '', env = {} }: Omit<RunOptions, 'uid'> = {},
+  { input = '', env = {} }: Omit<RunOptions, 'uid' | 'build'> = {},
 ): Promise<CommandResult> {
   if (needsProcess.has(args[0] ?? '')) return await runFencepost(args, { input, env });
   const [stdout, stderr] = [new Recording(), new Recording()];

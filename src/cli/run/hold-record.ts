@@ -8,8 +8,10 @@ import { ReplyError } from '../../client/errors.ts';
  * run. `run` therefore records when the hold ends by the clock, and whether the job has ended.
  *
  * The record expires with the hold. It is a list, so the views of locks leave it out. Its key
- * starts with the lock's name, so a user's prefix covers it. Scripts read the leader's clock, so
- * the clocks of the jobs' machines don't matter.
+ * starts with the lock's name, so a user's prefix covers it.
+ *
+ * Each write appends the end by the job's clock, the end by the leader's clock, and the state of
+ * the job. Release 0.8.0 writes and reads only the last two.
  */
 
 export interface Hold {
@@ -18,7 +20,7 @@ export interface Hold {
 }
 
 export interface HoldRecord {
-  /** The rest of the hold by the clock, which is negative after its end. */
+  /** The rest of the hold. It is negative once both clocks have passed its end. */
   readonly leftMs: number;
   readonly hasJobEnded: boolean;
 }
@@ -29,7 +31,8 @@ export async function writeRecord(
   { leftMs, hasJobEnded }: HoldRecord,
 ): Promise<void> {
   if (leftMs <= 0) return;
-  const args = [keyOf(hold), Math.ceil(leftMs), hasJobEnded ? 'ended' : 'started'];
+  const state = hasJobEnded ? 'ended' : 'started';
+  const args = [keyOf(hold), Math.ceil(leftMs), state, Math.ceil(Date.now() + leftMs)];
   await client.call('EVAL', writeScript, 1, ...args).catch(ignoreServerFailure);
 }
 
@@ -41,7 +44,10 @@ export async function findRecord(
   if (findMinimumHoldMs(hold.owner) === undefined) return undefined;
   const reply = await client.call('EVAL', readScript, 1, keyOf(hold)).catch(ignoreServerFailure);
   if (!Array.isArray(reply)) return undefined;
-  return { leftMs: Number(reply[0]), hasJobEnded: reply[1] === 'ended' };
+  const [serverLeftMs, state, ownEndMs] = reply;
+  const ownLeftMs = typeof ownEndMs === 'number' ? ownEndMs - Date.now() : Number.NEGATIVE_INFINITY;
+  // A single clock may have jumped.
+  return { leftMs: Math.max(Number(serverLeftMs), ownLeftMs), hasJobEnded: state === 'ended' };
 }
 
 function ignoreServerFailure(failure: unknown): undefined {
@@ -59,9 +65,10 @@ local now = time[1] * 1000 + math.floor(time[2] / 1000)`;
 /** Writes nothing for a user who couldn't make the record expire. */
 const writeScript = `${readClock}
 if not redis.acl_check_cmd('PEXPIRE', KEYS[1], ARGV[1]) then return end
-redis.call('RPUSH', KEYS[1], now + ARGV[1], ARGV[2])
+redis.call('RPUSH', KEYS[1], ARGV[3], now + ARGV[1], ARGV[2])
 redis.call('PEXPIRE', KEYS[1], ARGV[1])`;
 
 const readScript = `${readClock}
-local record = redis.call('LRANGE', KEYS[1], -2, -1)
-return #record == 2 and {record[1] - now, record[2]}`;
+local record = redis.call('LRANGE', KEYS[1], -3, -1)
+local count = #record
+return count >= 2 and {record[count - 1] - now, record[count], tonumber(record[count - 2] or '')}`;

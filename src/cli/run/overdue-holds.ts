@@ -91,7 +91,7 @@ async function findNotice(
   const reason =
     record === undefined
       ? 'the lease is from before a restart or failover of the server, which may have prolonged it'
-      : `its hold ended ${formatDuration(-record.leftMs)} ago by the server's clock`;
+      : `its hold ended ${formatDuration(-record.leftMs)} ago by the clock`;
   const holdMs = record === undefined ? findMinimumHoldMs(owner) : undefined;
   const age = holdMs === undefined ? '' : ` and started more than ${formatDuration(holdMs)} ago`;
   return (

@@ -22,6 +22,8 @@ async function open(rules = '+@lock', more: ServerOptions = {}) {
   const options = { dataFolder, args: ['--max-ttl', '3600', '--guard-locks', 'app:*'], ...more };
   let server = await startServer(options);
   const { port } = server;
+  /** After an outage, all machines have the later time. */
+  let clock = {};
   const client = new FencepostClient({ nodes: [`127.0.0.1:${port}`] });
   onTestFinished(async () => {
     await client.close();
@@ -32,13 +34,17 @@ async function open(rules = '+@lock', more: ServerOptions = {}) {
   const login = { FENCEPOST_USER: 'app', FENCEPOST_REQUIREPASS: 'secret' };
   return {
     client,
-    run(flags: string, script = 'echo ran', env = {}) {
+    run(flags: string, script = 'echo ran', env = {}, build?: string) {
       const line = `run --port ${port} --quiet --hold-at-least 4m app:${flags} -- sh -c`;
-      return runFencepost([...line.split(' '), script], { env: { ...login, ...env } });
+      return runFencepost([...line.split(' '), script], {
+        env: { ...login, ...clock, ...env },
+        build,
+      });
     },
     async beDownUntil(minute: number): Promise<void> {
       await server.stop();
-      server = await startServer({ ...options, port, env: clockAhead(minute) });
+      clock = clockAhead(minute);
+      server = await startServer({ ...options, port, env: clock });
     },
   };
 }
@@ -59,6 +65,27 @@ test.for(['this build', 'the last release'])(
     expect(results.filter(({ code }) => code !== 0)).toEqual([skipped, skipped, skipped]);
     expect(await client.call('KLOCKS')).toEqual(['0', [expect.arrayContaining(['app:job'])]]);
     expect(JSON.stringify(await client.call('KDOCTOR'))).not.toContain('app:');
+  },
+);
+
+test("a hold ends early only if the starter's clock agrees with the server's", async () => {
+  const { run, beDownUntil } = await open();
+  expect(await run('job')).toEqual(ran);
+  await beDownUntil(5);
+  expect(await run('job', 'echo ran', clockAhead(0))).toEqual(skipped);
+  expect(await run('job')).toEqual(ran);
+});
+
+test.skipIf(lacksRelease('79c9d585'))(
+  "this build and 0.8.0 read each other's records",
+  async () => {
+    const { run, beDownUntil } = await open();
+    const old = await buildRelease('79c9d585');
+    expect([await run('new'), await run('old', 'echo ran', {}, old)]).toEqual([ran, ran]);
+    await beDownUntil(5);
+    // A record of 0.8.0 has only the server's clock.
+    expect(await run('old', 'echo ran', clockAhead(0))).toEqual(ran);
+    expect(await run('new', 'echo ran', {}, old)).toEqual(ran);
   },
 );
 
