@@ -16,6 +16,7 @@ import { forFlag } from '../config/secret-files.ts';
 import { findVariable } from '../config/service-links.ts';
 import { findMilliseconds } from './duration.ts';
 import { writeError } from './exit-codes.ts';
+import { quoteForShell } from './output.ts';
 import type { CallOptions } from './send-command.ts';
 
 /** The values of options, as commander returns them. */
@@ -48,10 +49,15 @@ export function withConnectionOptions(
     ).argParser(addNodes),
     option(
       '--url <url>',
-      'the server as `redis://[user:password@]host:port[/db]`, or with `rediss://` for TLS',
+      'the server as `redis://[user:password@]host:port[/db]`, or with `rediss://` for TLS; ' +
+        'also `-u`',
     ),
-    option('--host <address>', 'the address of the server', 'FENCEPOST_HOST, default 127.0.0.1'),
-    option('--port <number>', 'the port of the server', 'FENCEPOST_PORT, default 7379'),
+    option(
+      '--host <address>',
+      'the address of the server; also `-h`',
+      'FENCEPOST_HOST, default 127.0.0.1',
+    ),
+    option('--port <number>', 'the port of the server; also `-p`', 'FENCEPOST_PORT, default 7379'),
     option('--db <number>', 'the number of the database, which is 0 by default').argParser(
       parseDatabase,
     ),
@@ -60,6 +66,9 @@ export function withConnectionOptions(
       '--requirepass-file <file>',
       'a file that contains the password',
       'FENCEPOST_REQUIREPASS_FILE',
+    ),
+    option('-a <password>', 'the password itself, which other users can see').conflicts(
+      'requirepassFile',
     ),
     option('--tls', 'connect with TLS', 'FENCEPOST_TLS=yes').preset('yes'),
     fileOption('cacert', 'trust the certificate authority in this file'),
@@ -107,7 +116,7 @@ export function serverSuffixOf(command: Command): string {
     return [command.getOptionValue(name)].flat().map((value: string) => {
       const isAddress = long === '--node' || long === '--url';
       const text = isAddress ? withoutSecrets(value) : value;
-      return `${long} ${/^[\w:./@-]+$/.test(text) ? text : `'${text.replaceAll("'", "'\\''")}'`}`;
+      return `${long} ${quoteForShell(text)}`;
     });
   });
   return words.map((word) => ` ${word}`).join('');
@@ -140,6 +149,8 @@ export interface ClientFlags extends TlsFlags {
   readonly port?: string | undefined;
   readonly user?: string | undefined;
   readonly requirepassFile?: string | undefined;
+  /** The password in `-a`. */
+  readonly a?: string | undefined;
   readonly db?: number | undefined;
   readonly timeout?: string | undefined;
   readonly json?: boolean | undefined;
@@ -169,7 +180,7 @@ export function clientOptions(
       ? { nodes: nodes.map(withPort), host, port }
       : { host: reachableHost(ownSettings({ host }).hosts), port: ownPort(flags) }),
     username: flags.user ?? userVariable,
-    password: usesOwnPassword ? ownPassword(flags) : undefined,
+    password: flags.a ?? (usesOwnPassword ? ownPassword(flags) : undefined),
     database: flags.db,
     tls: tlsOptions(flags),
     timeoutMs: timeout === undefined ? undefined : millisecondsOf(timeout),

@@ -1,3 +1,4 @@
+import { existsSync } from 'node:fs';
 import { CommanderError } from 'commander';
 import { findErrorKind } from '../base/error-kind.ts';
 import { BadOptionsError, FencepostError } from '../base/errors.ts';
@@ -146,5 +147,16 @@ export function writeError(message: string): void {
     .replaceAll(/\s*\n\s*/g, ' ')
     .replace(/((?:redis|valkey)s?:\/\/)(?! ).*@/i, '$1***@')
     .replace(/([?&]password=).*/i, '$1***');
-  process.stderr.write(`fencepost: ${escapeControls(line)}\n`);
+  process.stderr.write(`fencepost: ${escapeControls(line)}${addressHintOf(line)}\n`);
+}
+
+/** Explains a refusal at the default address, if the user has another one at hand. */
+function addressHintOf(message: string): string {
+  const { FENCEPOST_NODES: nodes, FENCEPOST_URL: url } = process.env;
+  if (nodes || !/ECONNREFUSED 127\.0\.0\.1:7379\b/.test(message)) return '';
+  const hints = [
+    existsSync('cluster.env') && "; for this folder's cluster, run '. ./cluster.env' first",
+    url && '; the commands ignore FENCEPOST_URL, so put that URL in FENCEPOST_NODES',
+  ];
+  return hints.filter(Boolean).join('');
 }

@@ -1,5 +1,14 @@
-import type { Command, Option } from 'commander';
+import type { Command } from 'commander';
 import { FencepostError } from '../base/errors.ts';
+import {
+  type Argument,
+  findOption,
+  findSubcommand,
+  flagOf,
+  isOption,
+  splitArguments,
+} from './command-words.ts';
+import { escapeControls, quoteForShell } from './output.ts';
 
 /*
  * Explains an argument that is in the wrong place, or that has another name here. Commander would
@@ -28,7 +37,8 @@ const likelyWords: readonly (readonly [words: string, ...commands: string[]])[] 
 ];
 
 /**
- * Rejects the first argument for which there is better advice than "unknown".
+ * Rejects the first argument for which there is better advice than "unknown", and warns of options
+ * that `run` takes from its job.
  *
  * @throws FencepostError `BAD_OPTION`
  */
@@ -94,50 +104,60 @@ function findOptionProblem(
   command: Command,
   args: readonly string[],
 ): string | undefined {
-  const separator = args.indexOf('--');
-  const own = separator === -1 ? args : args.slice(0, separator);
-  const isRun = command.name() === 'run';
-  let operandCount = 0;
-  for (let at = 0; at < own.length; at += 1) {
-    const word = own[at] ?? '';
-    if (!isOption(word)) {
-      // The words after the first one belong to the command that `call` sends.
-      if (command.name() === 'call') return undefined;
-      operandCount += 1;
-      continue;
-    }
-    if (isRun && operandCount > 1 && !mayFollowJob(command, word)) {
-      const advice = "write -- before the command, and the options of 'run' before the --";
-      return `option '${flagOf(word)}' follows the command: ${advice}`;
-    }
-    const { unknown, takesNext } = readOption(command, word);
-    if (unknown !== undefined) {
-      return own.some(isHelp) ? undefined : explainOwners(program, command, unknown);
-    }
-    if (takesNext) at += 1;
+  const own = splitArguments(command, args);
+  const misplaced = own.find(
+    ({ flag, isInJob }) => isInJob && flag && !mayFollowJob(command, flag),
+  );
+  if (misplaced !== undefined) {
+    const advice = "write -- before the command, and the options of 'run' before the --";
+    return `option '${misplaced.flag}' follows the command: ${advice}`;
   }
-  const job = args[own.length + 1] ?? '';
-  if (!isRun || !isOption(job)) return undefined;
-  return `option '${flagOf(job)}' follows --: write the options of 'run' before the --`;
+  const wantsHelp = own.some(({ words }) => isHelp(words[0] ?? ''));
+  const { unknownFlag } = own.find(({ unknownFlag }) => unknownFlag !== undefined) ?? {};
+  // Commander would take the end of `-nh HOST` for the help.
+  if (!wantsHelp && own.some(({ unknownFlag }) => unknownFlag === '-h'))
+    return "write option '-h' as a word of its own";
+  if (!wantsHelp && unknownFlag !== undefined) return explainOwners(program, command, unknownFlag);
+  const job = args[own.flatMap(({ words }) => words).length + 1] ?? '';
+  if (command.name() === 'run' && isOption(job) && !wantsHelp)
+    return `option '${flagOf(job)}' follows --: write the options of 'run' before the --`;
+  warnOfTakenOptions(own);
+  return undefined;
 }
 
 /**
  * In `run NAME rsync -n a b`, `run` must not take the `-n`, or the copy wouldn't be a dry run.
  * Earlier releases accept their own options there, which are the long ones except for these.
  */
-function mayFollowJob(run: Command, word: string): boolean {
-  const flag = flagOf(word);
+function mayFollowJob(run: Command, flag: string): boolean {
   const isNew = ['--nonblock', '--exclusive', '--quiet', '--conflict-exit-code'].includes(flag);
-  return isHelp(word) || (findOption(run, flag)?.long === flag && !isNew);
+  return flag === '--help' || (findOption(run, flag)?.long === flag && !isNew);
 }
 
-/** Reads a word such as `--ttl`, `--ttl=5s` or `-nq` as Commander does. */
-function readOption(command: Command, word: string): { unknown?: string; takesNext?: boolean } {
-  const flag = flagOf(word);
-  const option = findOption(command, flag);
-  if (option === undefined) return { unknown: flag };
-  if (word === flag) return { takesNext: option.required };
-  return option.required || flag === option.long ? {} : readOption(command, `-${word.slice(2)}`);
+/** The job may have such an option too: `run` would then let 100 jobs run for `job --limit 100`. */
+function warnOfTakenOptions(own: readonly Argument[]): void {
+  const taken = own.filter(({ flag, isInJob }) => isInJob && flag !== undefined);
+  if (taken.length === 0) return;
+  const before = own.filter(({ isInJob }) => !isInJob);
+  const job = own.filter(({ isInJob }) => isInJob);
+  const operands = job.filter(({ flag }) => flag === undefined);
+  const flags = taken.map(({ flag }) => `'${flag}'`).join(', ');
+  const forRun = `${lineOf([...before, ...taken])} -- ${lineOf(operands)}`;
+  const lines = [
+    `fencepost: warning: 'run' has taken ${flags}, which the command doesn't get`,
+    `  for 'run', write:       fencepost run ${forRun}`,
+    `  for the command, write: fencepost run ${lineOf(before)} -- ${lineOf(job)}`,
+  ];
+  process.stderr.write(`${lines.map(escapeControls).join('\n')}\n`);
+}
+
+/** Returns the arguments as a shell would need them, without passwords. */
+function lineOf(args: readonly Argument[]): string {
+  const shown = args.flatMap(({ flag, words }) => (flag === '-a' ? [flag, '***'] : words));
+  return shown
+    .map((word) => word.replace(/(:\/\/).*@/s, '$1***@').replace(/(password=).*/is, '$1***'))
+    .map(quoteForShell)
+    .join(' ');
 }
 
 /** Names the commands that have an option which this one lacks. */
@@ -175,23 +195,6 @@ function leavesOf(command: Command): readonly Command[] {
 /** Returns the words that select a command, such as `cluster status`. */
 function pathOf(command: Command): string {
   return command.parent?.parent ? `${pathOf(command.parent)} ${command.name()}` : command.name();
-}
-
-function findSubcommand({ commands }: Command, word: string): Command | undefined {
-  return commands.find((command) => command.name() === word);
-}
-
-function findOption({ options }: Command, flag: string): Option | undefined {
-  return options.find(({ short, long }) => flag === short || flag === long);
-}
-
-/** Omits the option's value, which may be a password. */
-function flagOf(word: string): string {
-  return word.startsWith('--') ? word.replace(/=.*/s, '') : word.slice(0, 2);
-}
-
-function isOption(word: string): boolean {
-  return /^--?[a-z]/i.test(word);
 }
 
 function isHelp(word: string): boolean {

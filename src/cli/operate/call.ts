@@ -1,6 +1,6 @@
 import { FencepostError } from '../../base/errors.ts';
 import { displayText, quoteText } from '../../base/lossless-text.ts';
-import { exitCodes } from '../exit-codes.ts';
+import { exitCodes, writeError } from '../exit-codes.ts';
 import { type CallOptions, sendCommand } from '../send-command.ts';
 
 /**
@@ -23,7 +23,7 @@ export async function call(args: readonly string[], options: CallOptions): Promi
  *
  * @throws FencepostError
  */
-export async function refuseTrailingFlag(
+export async function checkTrailingFlag(
   words: readonly string[],
   flags: readonly string[],
 ): Promise<void> {
@@ -31,17 +31,18 @@ export async function refuseTrailingFlag(
   const isFlag = (word: string, at: number) =>
     flags.includes(word.replace(/=.*/s, '')) ||
     (word === '-p' && /^\d+$/.test(words[at + 1] ?? ''));
-  const [flag] = words.filter(isFlag);
+  // Earlier releases send the other flags of redis-cli, so those only get a warning.
+  const refused = words.find(isFlag);
+  const flag = refused ?? words.slice(0, -1).find((word) => ['-h', '-a', '-u'].includes(word));
   if (flag === undefined) return;
   const { allCommands } = await import('../../policies/hooks.ts');
   const { arity = 1 } = allCommands.find(({ name }) => name === words[0]?.toLowerCase()) ?? {};
   const hasValue = !/=|^--(tls|quoted-input)$/.test(flag) && words.at(-1) !== flag;
   if (words.length - (hasValue ? 2 : 1) < Math.abs(arity)) return;
   const advice = 'write options before the command, or -- before it to send this as an argument';
-  throw new FencepostError(
-    'BAD_OPTION',
-    `${flag.replace(/=.*/s, '')} follows the command: ${advice}`,
-  );
+  const problem = `${flag.replace(/=.*/s, '')} follows the command: ${advice}`;
+  if (refused !== undefined) throw new FencepostError('BAD_OPTION', problem);
+  writeError(`warning: ${problem}`);
 }
 
 /** Returns whether a reply is a report such as that of INFO, and safe for a terminal. */

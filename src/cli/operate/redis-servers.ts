@@ -51,7 +51,7 @@ export function redisServerOf(given: string | undefined, flags: ClientFlags): Re
     host,
     port,
     username: flags.user ?? url?.username,
-    password: inFile ?? url?.password ?? process.env.REDISCLI_AUTH,
+    password: flags.a ?? inFile ?? url?.password ?? process.env.REDISCLI_AUTH,
     tls: needsTls ? readTlsFiles({ cacert, cert, key }) : undefined,
   };
   const { nodes, timeoutMs } = callOptionsOf(options, flags);

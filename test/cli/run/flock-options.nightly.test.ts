@@ -38,11 +38,6 @@ test.for([
   expect(await run(options)).toEqual({ code, stdout, stderr: expect.stringContaining(error) });
 });
 
-test('without --, the options of earlier releases may still follow the command', async () => {
-  const args = ['run', 'old', 'echo', 'ran', '--port', String(server.port)];
-  expect(await runFencepost(args)).toEqual({ code: 0, stdout: 'ran\n', stderr: '' });
-});
-
 test('--quiet prints nothing for a busy lock', async () => {
   expect(await run('--quiet busy')).toEqual({ code: 75, stdout: '', stderr: '' });
   expect(await run('-nq -E 0 busy')).toEqual({ code: 0, stdout: '', stderr: '' });

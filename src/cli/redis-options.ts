@@ -1,0 +1,66 @@
+import type { Command } from 'commander';
+import { FencepostError } from '../base/errors.ts';
+import { findSubcommand, isValue, redisFlags, splitArguments } from './command-words.ts';
+import { writeError } from './exit-codes.ts';
+
+/*
+ * Accepts `-h HOST`, `-p`, `-a` and `-u` as redis-cli does. Commander can't: it would take `-h` for
+ * the help and exit with 0, and it wants the options of a subcommand after its name.
+ */
+
+/**
+ * Moves those options after the subcommand, if they precede it.
+ *
+ * @throws FencepostError `BAD_OPTION` if no command follows them
+ */
+export function moveRedisOptions(group: Command, args: readonly string[]): readonly string[] {
+  if (group.commands.length === 0) return args;
+  const options = args.slice(0, countLeading(group, args));
+  const [word, ...rest] = args.slice(options.length);
+  if (word === undefined && options.length > 0) {
+    const advice = "such as 'fencepost shell' or 'fencepost call PING'";
+    throw new FencepostError('BAD_OPTION', `option '${args[0]}' needs a command, ${advice}`);
+  }
+  if (word === undefined) return args;
+  const subcommand = findSubcommand(group, word);
+  // At the end, they don't hide the mistake that `checkUsage` will explain.
+  if (subcommand === undefined) return [word, ...rest, ...options];
+  return [word, ...moveRedisOptions(subcommand, [...options, ...rest])];
+}
+
+/**
+ * Replaces those options with the command's own. The words of a job, or of the command that `call`
+ * sends, stay as they are.
+ *
+ * @throws FencepostError `BAD_OPTION` if a value is empty, which is usually an unset variable
+ */
+export function translateRedisOptions(command: Command, args: readonly string[]): string[] {
+  const [name = '', ...rest] = args;
+  const subcommand = findSubcommand(command, name);
+  if (subcommand !== undefined) return [name, ...translateRedisOptions(subcommand, rest)];
+  if (command.commands.length > 0) return [...args];
+  const translated = splitArguments(command, args).flatMap(({ words, isInJob }) => {
+    const [flag = '', value] = words;
+    const own = redisFlags.get(flag);
+    if (own === undefined || value === undefined || isInJob) return words;
+    if (value === '' && flag !== '-a')
+      throw new FencepostError('BAD_OPTION', `option '${flag}' has an empty value`);
+    if (flag === '-a' || (flag === '-u' && /@|password=/i.test(value))) writeError(UNSAFE_PASSWORD);
+    return [own, value];
+  });
+  return [...translated, ...args.slice(translated.length)];
+}
+
+const UNSAFE_PASSWORD =
+  "warning: using a password with '-a' or '-u' on the command line may not be safe, because " +
+  'other users can see it; use --requirepass-file or FENCEPOST_REQUIREPASS';
+
+/** Returns how many of the first words are those options and their values. */
+function countLeading(group: Command, [flag = '', value, ...rest]: readonly string[]): number {
+  if (!redisFlags.has(flag) || !isValue(flag, value)) return 0;
+  const count = countLeading(group, rest);
+  // `-h lock` asks for help, but in `-h dev lock NAME`, the host happens to be called `dev`.
+  const hasCommand = findSubcommand(group, rest[count] ?? '') !== undefined;
+  const isHelp = flag === '-h' && findSubcommand(group, value) !== undefined && !hasCommand;
+  return isHelp ? 0 : 2 + count;
+}

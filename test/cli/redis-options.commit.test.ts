@@ -1,0 +1,187 @@
+import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
+import { tmpdir } from 'node:os';
+import { join } from 'node:path';
+import { Command } from 'commander';
+import { afterAll, afterEach, beforeAll, describe, expect, onTestFinished, test, vi } from 'vitest';
+import { writeError } from '../../src/cli/exit-codes.ts';
+import { createProgram, main } from '../../src/cli/main.ts';
+import { runMain } from '../harness/run-main.ts';
+import { type ServerProcess, startServer } from '../harness/server-process.ts';
+
+const password = 'hunter2';
+
+afterEach(() => {
+  vi.restoreAllMocks();
+  vi.unstubAllEnvs();
+});
+
+/** Records the output of this process, until the mocks are restored. */
+function record() {
+  const output = { stdout: '', stderr: '' };
+  for (const name of ['stdout', 'stderr'] as const) {
+    vi.spyOn(process[name], 'on').mockReturnThis();
+    vi.spyOn(process[name], 'write').mockImplementation((text) => {
+      output[name] += text;
+      return true;
+    });
+  }
+  return output;
+}
+
+/** Runs the command line up to the action, and returns the options and operands that it gets. */
+async function parse(args: readonly string[]) {
+  const output = record();
+  const { action } = Command.prototype;
+  let taken: { options: unknown[]; operands: string[] } | undefined;
+  vi.spyOn(Command.prototype, 'action').mockImplementation(function (this: Command) {
+    return action.call(this, () => {
+      taken = { options: Object.values(this.opts()).flat(), operands: this.args };
+    });
+  });
+  const code = await main(args);
+  vi.restoreAllMocks();
+  return { code, taken, ...output };
+}
+
+/** Returns each subcommand's name, its required options, and its operands. */
+function callsOf(command: Command, path: string[] = []): [string[], string[], string[]][] {
+  if (command.commands.length > 0)
+    return command.commands.flatMap((each) => callsOf(each, [...path, each.name()]));
+  const required = command.options.filter(({ mandatory }) => mandatory);
+  const operands = command.registeredArguments.map(({ argChoices }) => argChoices?.[0] ?? 'x');
+  return [[path, required.flatMap(({ long = '' }) => [long, '5s']), operands]];
+}
+
+describe.each(callsOf(createProgram([], () => {})))('%j', (path, required, operands) => {
+  const words = [...path, ...required, ...operands];
+  const places = new Set([0, 1, path.length, words.length]);
+
+  test.each([
+    ['-h', 'db-1'],
+    ['-p', '7301'],
+    ['-a', password],
+    ['-u', `redis://app:${password}@db-1`],
+    ['-nh', 'db-1'],
+    ['-z', '1'],
+    ['--port', '7301'],
+    ['--limit', '100'],
+  ])('uses %s %s, warns, or fails, wherever it stands', async (flag, value) => {
+    for (const at of places) {
+      const args = words.toSpliced(at, 0, flag, value);
+      const { code, taken, stdout, stderr } = await parse(args);
+      const line = args.join(' ');
+      expect(stdout + stderr, line).not.toContain(password);
+      if (code !== 0)
+        expect([taken, stderr], line).toEqual([undefined, expect.stringMatching(/./)]);
+      else if (path[0] === 'call' && at === words.length) expect(taken?.operands).toContain(flag);
+      else expect(taken?.options.map(String), line).toContain(value);
+      if (path[0] === 'run' && at === words.length) expect(stderr, line).not.toBe('');
+    }
+  });
+});
+
+test.each([
+  '-h',
+  '-h lock',
+  '-h lock x',
+  '-h cluster status',
+  'cluster -h status',
+  'lock -h',
+  'lock x -h',
+  'lock -h --ttl 5s',
+  'run -h',
+  '-h db-1 lock --help',
+])('`fencepost %s` shows the help', async (line) => {
+  const stdout = expect.stringContaining('Usage:');
+  expect(await parse(line.split(' '))).toMatchObject({ code: 0, taken: undefined, stdout });
+});
+
+test.each([
+  ['lock x -h dev', 'dev', ['x']],
+  ['-h dev lock x', 'dev', ['x']],
+  ['-h cluster -p 1 cluster status', 'cluster', []],
+  ['lock x --owner -h', '-h', ['x']],
+  ['-a -h get x', '-h', ['x']],
+  ['-h db-1 --lock x', 'db-1', []],
+  ['-h db-1 run x -- job -h other --lock y', 'db-1', ['x', 'job', '-h', 'other', '--lock', 'y']],
+  ['run x -h db-1 job', 'db-1', ['x', 'job']],
+  ['-h db-1 call RPUSH l -h other', 'db-1', ['RPUSH', 'l', '-h', 'other']],
+])('`fencepost %s` has the value %s', async (line, value, operands) => {
+  const taken = { options: expect.arrayContaining([value]), operands };
+  expect(await parse(line.split(' '))).toMatchObject({ code: 0, taken });
+});
+
+test.each([
+  ['run x job -h', "option '-h' follows the command"],
+  ['run x job -h db', "option '-h' follows the command"],
+  ['run x --bogus job -h', "option '-h' follows the command"],
+  ['lock x -h ', "option '-h' has an empty value"],
+  ['-h db-1 -p 7301', "option '-h' needs a command"],
+  ['-h db-1 ping', "did you mean 'fencepost call PING'?"],
+])('`fencepost %s` is refused', async (line, problem) => {
+  const stderr = expect.stringContaining(problem);
+  expect(await parse(line.split(' '))).toMatchObject({ code: 64, stdout: '', stderr });
+});
+
+test('run prints both corrected commands, without passwords', async () => {
+  const args = ['run', '-q', '-a', password, 'x', './job', 'a b', '--limit', '100', 'c'];
+  const { code, stderr } = await parse(args);
+  expect([code, ...stderr.split('\n').slice(1, -1)]).toEqual([
+    0,
+    "fencepost: warning: 'run' has taken '--limit', which the command doesn't get",
+    "  for 'run', write:       fencepost run -q -a '***' x --limit 100 -- ./job 'a b' c",
+    "  for the command, write: fencepost run -q -a '***' x -- ./job 'a b' --limit 100 c",
+  ]);
+});
+
+test('a refused default address names the other addresses at hand', () => {
+  const [folder, before] = [mkdtempSync(join(tmpdir(), 'fencepost-test-')), process.cwd()];
+  onTestFinished(() => {
+    process.chdir(before);
+    rmSync(folder, { recursive: true });
+  });
+  process.chdir(folder);
+  const hintOf = (port: number): string => {
+    const output = record();
+    writeError(`connect ECONNREFUSED 127.0.0.1:${port}`);
+    return output.stderr.replace(/^[^;\n]*/, '').trim();
+  };
+  expect(hintOf(7379)).toBe('');
+  writeFileSync('cluster.env', '');
+  vi.stubEnv('FENCEPOST_URL', `redis://:${password}@db-1`);
+  expect(hintOf(7379)).toMatch(/\. \.\/cluster\.env.*FENCEPOST_URL/);
+  expect([hintOf(7301), hintOf(7379).includes(password)]).toEqual(['', false]);
+});
+
+describe('with a server', () => {
+  let server: ServerProcess;
+
+  beforeAll(async () => {
+    server = await startServer({ env: { FENCEPOST_REQUIREPASS: password } });
+  });
+
+  afterAll(() => server.stop());
+
+  test('the options of redis-cli connect and log in, with a warning', async () => {
+    const login = ['-h', '127.0.0.1', '-p', `${server.port}`, '-a', password];
+    const warning = expect.stringMatching(/^fencepost: warning: using a password [^\n]*\n/);
+    expect(await runMain([...login, 'lock', 'deploy'])).toMatchObject({ code: 0, stderr: warning });
+    expect(await runMain(['lock', 'deploy', ...login])).toMatchObject({ code: 75 });
+    const url = `redis://:${password}@127.0.0.1:${server.port}`;
+    const exists = await runMain(['-u', url, 'call', 'EXISTS', 'deploy']);
+    expect(exists).toEqual({ code: 0, stdout: '(integer) 1\n', stderr: warning });
+  });
+
+  test.each([
+    [['locks', 'redis://db-1'], 'this URL counts as the name or pattern'],
+    [['call', 'DEL', 'a', '-h', 'db-1'], 'warning: -h follows the command'],
+    [['get', 'https://example.com/page'], /^$/],
+    [['call', 'SET', 'a', '-h', 'NX'], /^$/],
+    [['call', '--', 'DEL', 'a', '-h', 'db-1'], /^$/],
+  ])('%j works, and warns of a misplaced server', async (args, text) => {
+    const env = { FENCEPOST_PORT: `${server.port}`, FENCEPOST_REQUIREPASS: password };
+    const { code, stderr } = await runMain(args, { env });
+    expect(code).toBe(0);
+    expect(stderr).toMatch(text);
+  });
+});
