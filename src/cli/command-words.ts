@@ -7,8 +7,10 @@ export interface Argument {
   readonly words: readonly string[];
   /** Undefined for an operand. */
   readonly flag: string | undefined;
-  /** A flag that the command lacks. It differs from `flag` in a group such as `-nz`. */
-  readonly unknownFlag: string | undefined;
+  /** The flag that may have a value. It differs from `flag` in a group such as `-nw`. */
+  readonly lastFlag: string | undefined;
+  /** Whether the command lacks `lastFlag`. */
+  readonly isUnknown: boolean;
   /** Whether it is a part of the job of `run`, or follows that job. */
   readonly isInJob: boolean;
 }
@@ -22,10 +24,14 @@ export function splitArguments(command: Command, args: readonly string[]): reado
     if (!isOption(word) && command.name() === 'call') break;
     if (!isOption(word)) operandCount += 1;
     const isInJob = command.name() === 'run' && operandCount > 1;
-    const { unknownFlag, takesNext } = isOption(word) ? readOption(command, word) : NO_VALUE;
+    const flag = isOption(word) ? flagOf(word) : undefined;
+    const last = flag && lastOptionOf(command, word);
+    const lastFlag = last && flagOf(last);
+    const option = findOption(command, lastFlag ?? '');
+    const takesNext = option?.required === true && last === lastFlag;
     const hasValue = takesNext || (redisFlags.has(word) && isValue(word, args[at + 1]));
     const words = args.slice(at, at + (hasValue ? 2 : 1));
-    result.push({ words, flag: isOption(word) ? flagOf(word) : undefined, unknownFlag, isInJob });
+    result.push({ words, flag, lastFlag, isUnknown: flag !== undefined && !option, isInJob });
     at += words.length;
   }
   return result;
@@ -61,19 +67,10 @@ export function isOption(word: string): boolean {
   return /^--?[a-z]/i.test(word);
 }
 
-interface Reading {
-  readonly unknownFlag: string | undefined;
-  readonly takesNext: boolean;
-}
-
-const NO_VALUE: Reading = { unknownFlag: undefined, takesNext: false };
-
-/** Reads a word such as `--ttl`, `--ttl=5s` or `-nq`. */
-function readOption(command: Command, word: string): Reading {
-  const flag = flagOf(word);
-  const option = findOption(command, flag);
-  if (option === undefined) return { ...NO_VALUE, unknownFlag: flag };
-  if (word === flag) return { ...NO_VALUE, takesNext: option.required };
-  if (option.required || flag === option.long) return NO_VALUE;
-  return readOption(command, `-${word.slice(2)}`);
+/** Drops the flags that take no value from the start of a group: `-nqw5` becomes `-w5`. */
+function lastOptionOf(command: Command, word: string): string {
+  const option = findOption(command, flagOf(word));
+  const isGroup = /^-[^-]./.test(word);
+  const isLast = !isGroup || option === undefined || option.required;
+  return isLast ? word : lastOptionOf(command, `-${word.slice(2)}`);
 }

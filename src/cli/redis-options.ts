@@ -38,14 +38,17 @@ export function translateRedisOptions(command: Command, args: readonly string[])
   const [name = '', ...rest] = args;
   const subcommand = findSubcommand(command, name);
   if (subcommand !== undefined) return [name, ...translateRedisOptions(subcommand, rest)];
-  if (command.commands.length > 0) return [...args];
-  const translated = splitArguments(command, args).flatMap(({ words, isInJob }) => {
+  // These arguments name no command, so Commander must fail instead of finding a help among them.
+  if (command.commands.length > 0)
+    return args.map((word, at) => (word === '-h' && at > 0 && args.length > 2 ? '--host' : word));
+  const translated = splitArguments(command, args).flatMap(({ words, lastFlag, isInJob }) => {
     const [flag = '', value] = words;
+    const hasPassword = lastFlag === '-a' || (flag === '-u' && /@|password=/i.test(value ?? ''));
+    if (hasPassword && !isInJob) writeError(UNSAFE_PASSWORD);
     const own = redisFlags.get(flag);
     if (own === undefined || value === undefined || isInJob) return words;
     if (value === '' && flag !== '-a')
       throw new FencepostError('BAD_OPTION', `option '${flag}' has an empty value`);
-    if (flag === '-a' || (flag === '-u' && /@|password=/i.test(value))) writeError(UNSAFE_PASSWORD);
     return [own, value];
   });
   return [...translated, ...args.slice(translated.length)];
@@ -58,9 +61,8 @@ const UNSAFE_PASSWORD =
 /** Returns how many of the first words are those options and their values. */
 function countLeading(group: Command, [flag = '', value, ...rest]: readonly string[]): number {
   if (!redisFlags.has(flag) || !isValue(flag, value)) return 0;
-  const count = countLeading(group, rest);
   // `-h lock` asks for help, but in `-h dev lock NAME`, the host happens to be called `dev`.
-  const hasCommand = findSubcommand(group, rest[count] ?? '') !== undefined;
+  const hasCommand = rest.some((word) => findSubcommand(group, word));
   const isHelp = flag === '-h' && findSubcommand(group, value) !== undefined && !hasCommand;
-  return isHelp ? 0 : 2 + count;
+  return isHelp ? 0 : 2 + countLeading(group, rest);
 }

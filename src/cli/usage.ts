@@ -113,11 +113,10 @@ function findOptionProblem(
     return `option '${misplaced.flag}' follows the command: ${advice}`;
   }
   const wantsHelp = own.some(({ words }) => isHelp(words[0] ?? ''));
-  const { unknownFlag } = own.find(({ unknownFlag }) => unknownFlag !== undefined) ?? {};
+  const unknown = wantsHelp ? [] : own.flatMap((each) => (each.isUnknown ? [each.lastFlag] : []));
   // Commander would take the end of `-nh HOST` for the help.
-  if (!wantsHelp && own.some(({ unknownFlag }) => unknownFlag === '-h'))
-    return "write option '-h' as a word of its own";
-  if (!wantsHelp && unknownFlag !== undefined) return explainOwners(program, command, unknownFlag);
+  if (unknown.includes('-h')) return "write option '-h' as a word of its own";
+  if (unknown[0] !== undefined) return explainOwners(program, command, unknown[0]);
   const job = args[own.flatMap(({ words }) => words).length + 1] ?? '';
   if (command.name() === 'run' && isOption(job) && !wantsHelp)
     return `option '${flagOf(job)}' follows --: write the options of 'run' before the --`;
@@ -151,13 +150,15 @@ function warnOfTakenOptions(own: readonly Argument[]): void {
   process.stderr.write(`${lines.map(escapeControls).join('\n')}\n`);
 }
 
-/** Returns the arguments as a shell would need them, without passwords. */
 function lineOf(args: readonly Argument[]): string {
-  const shown = args.flatMap(({ flag, words }) => (flag === '-a' ? [flag, '***'] : words));
-  return shown
-    .map((word) => word.replace(/(:\/\/).*@/s, '$1***@').replace(/(password=).*/is, '$1***'))
-    .map(quoteForShell)
-    .join(' ');
+  return args.flatMap(withoutPasswords).map(quoteForShell).join(' ');
+}
+
+function withoutPasswords({ words, flag, lastFlag }: Argument): readonly string[] {
+  if (lastFlag === '-a') return [words[0]?.replace(/a.*/s, 'a') ?? '', '***'];
+  // The value of an option may be an address without a scheme.
+  const login = flag === undefined ? /(:\/\/)[^/]*@/ : /^((?:--[\w-]+=)?(?:\w+:\/\/)?).*@/s;
+  return words.map((word) => word.replace(login, '$1***@').replace(/(password=).*/is, '$1***'));
 }
 
 /** Names the commands that have an option which this one lacks. */

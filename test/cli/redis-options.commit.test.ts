@@ -117,6 +117,14 @@ test.each([
   ['run x --bogus job -h', "option '-h' follows the command"],
   ['lock x -h ', "option '-h' has an empty value"],
   ['-h db-1 -p 7301', "option '-h' needs a command"],
+  ['-h db-1 --port 7301 lock x', "option '--port' precedes the command"],
+  ['--tls -h db-1 run x -- job -h', "option '--tls' precedes the command"],
+  ['-h dev --tls lock x', "option '--tls' precedes the command"],
+  ['--no-auth-warning -h db-1 lock x', "unknown option '--no-auth-warning'"],
+  ['cluster --json -h db-1 status', "option '--json' precedes the command"],
+  ['-p 7301 -h db-1 PING', "unknown command 'PING'"],
+  ['lokc x -h db-1', "unknown command 'lokc'"],
+  ['-h db-1 cluster statu', "unknown command 'statu'"],
   ['-h db-1 ping', "did you mean 'fencepost call PING'?"],
 ])('`fencepost %s` is refused', async (line, problem) => {
   const stderr = expect.stringContaining(problem);
@@ -133,6 +141,15 @@ test('run prints both corrected commands, without passwords', async () => {
     "  for the command, write: fencepost run -q -a '***' x -- ./job 'a b' --limit 100 c",
   ]);
 });
+
+test.each([`-na${password}`, `-na ${password}`, `-a${password}`, `-u :${password}@db-1`])(
+  'run warns of the password in %s, and hides it',
+  async (option) => {
+    const { stderr } = await parse(`run ${option} x job https://h/@p --ttl 5s`.split(' '));
+    expect(stderr).toMatch(/using a password.*-- job https:\/\/h\/@p --ttl 5s\n$/s);
+    expect(stderr).not.toContain(password);
+  },
+);
 
 test('a refused default address names the other addresses at hand', () => {
   const [folder, before] = [mkdtempSync(join(tmpdir(), 'fencepost-test-')), process.cwd()];
@@ -172,8 +189,14 @@ describe('with a server', () => {
     expect(exists).toEqual({ code: 0, stdout: '(integer) 1\n', stderr: warning });
   });
 
+  test('-h HOST fails in the shell', async () => {
+    const result = await runMain(['shell', '-p', `${server.port}`], { input: 'lock x -h db-1\n' });
+    expect(result).toMatchObject({ code: 64, stdout: '' });
+  });
+
   test.each([
     [['locks', 'redis://db-1'], 'this URL counts as the name or pattern'],
+    [['--get-lock', 'redis://db-1'], 'this URL counts as the name or pattern'],
     [['call', 'DEL', 'a', '-h', 'db-1'], 'warning: -h follows the command'],
     [['get', 'https://example.com/page'], /^$/],
     [['call', 'SET', 'a', '-h', 'NX'], /^$/],

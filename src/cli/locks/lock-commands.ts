@@ -10,7 +10,7 @@ import {
   withClientOptions,
 } from '../connection-options.ts';
 import { parseDuration, parseSeconds, parseTtl, ttlMsDefault } from '../duration.ts';
-import { exitCodes, reportFailure, writeError, writeUsageError } from '../exit-codes.ts';
+import { exitCodes, reportFailure, writeUsageError } from '../exit-codes.ts';
 import { Output } from '../output.ts';
 import type { Action, LockOptions, Shell } from './action.ts';
 
@@ -113,7 +113,6 @@ export async function runAction(action: Action, command: Command, shell?: Shell)
   const isQuoted = shell?.isQuoted ?? flags.quotedInput === true;
   const args = readArguments(command.name(), command.args, isQuoted);
   const { owner, reason, match } = flags;
-  if (/^(redis|valkey)s?:\/\//i.test(match ?? args[0] ?? '')) writeError(URL_AS_NAME);
   const options = {
     ...flags,
     ...(flags.w !== undefined && { wait: flags.w }),
@@ -141,9 +140,6 @@ export async function runAction(action: Action, command: Command, shell?: Shell)
     await client.close();
   }
 }
-
-const URL_AS_NAME =
-  "warning: this URL counts as the name or pattern of a lock; write -u before a server's URL";
 
 async function loadAction(name: ActionName, options: LockOptions): Promise<Action> {
   if (name === 'run') return (await import('../run/run.ts')).prepareRun(options);

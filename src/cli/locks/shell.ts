@@ -8,6 +8,7 @@ import type { FencepostClient } from '../../client/client.ts';
 import { escapeGlob } from '../../client/command-keys.ts';
 import { findMilliseconds } from '../duration.ts';
 import { reportFailure, writeUsageError } from '../exit-codes.ts';
+import { translateRedisOptions } from '../redis-options.ts';
 import { checkUsage } from '../usage.ts';
 import type { Action, Shell } from './action.ts';
 import { addLockCommands } from './lock-commands.ts';
@@ -66,8 +67,10 @@ export const shell: Action = async ({ client, connection, isJson, isQuoted, serv
     const { signal } = interrupted;
     try {
       const program = createProgram(signal);
-      checkUsage(program, words);
-      if (words.length > 0) await program.parseAsync(words, { from: 'user' });
+      // The shell has no such options, but `-h HOST` must fail instead of showing the help.
+      const args = translateRedisOptions(program, words);
+      checkUsage(program, args);
+      if (args.length > 0) await program.parseAsync(args, { from: 'user' });
     } catch (failure) {
       if (!signal.aborted) exitCode = reportFailure(failure);
     }
