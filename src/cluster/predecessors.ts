@@ -40,10 +40,10 @@ export function predecessorsOf(meta: CommittedState | undefined): readonly strin
 /** The error with which an old node exits, at once and at every later start. */
 export function supersededError(incarnation: number): FencepostError {
   const message =
-    "a restored cluster has replaced this node's cluster, so this node serves nothing. Disable " +
-    'it, or empty its data folder. To return to the old cluster instead, stop the restored one, ' +
-    `wait until its locks have expired, and delete the file superseded-${incarnation} in the ` +
-    `data folder; see ${guide}`;
+    "a restored cluster has replaced this node's cluster, so this node serves nothing. Its " +
+    'data is intact. To return to the old cluster, stop the restored one, wait until its locks ' +
+    `have expired, and delete the file superseded-${incarnation} in the data folder. To keep the ` +
+    `restored cluster, disable this node, or empty its data folder; see ${guide}`;
   return new FencepostError('NOT_ACCEPTED', message);
 }
 

@@ -72,7 +72,7 @@ describe('a start', () => {
   test('of a superseded node fails until the operator deletes the mark', async () => {
     const folder = await create('member');
     marksOf({ disk: nodeDisk, folder }, 1).add('superseded', '');
-    await expect(open(folder)).rejects.toThrow('delete the file superseded-1');
+    await expect(open(folder)).rejects.toThrow(/^(?:(?!empty).)*delete the file superseded-1/);
     fs.rmSync(join(folder, 'superseded-1'));
     expect(await open(folder)).toMatchObject({ cluster: { clusterId, incarnation: 1 } });
   });
