@@ -12,7 +12,7 @@ data=/var/lib/fencepost
 
 main() {
   case $* in
-    inspect | check | empty | restore | 'record '*) "$@" ;;
+    inspect | check | empty | restore | 'restore drill' | 'record '*) "$@" ;;
     *) fail 'run the commands that "fencepost cluster setup --restore" prints' ;;
   esac
 }
@@ -35,7 +35,7 @@ check() {
   sh install.sh --no-start
   [ -n "$wait" ] || return 0
   rm -rf $data.trial
-  restore_to $data.trial --wait 0 > /dev/null
+  restore_to $data.trial --wait 0 --replaces="$(cat replaces)" > /dev/null
   rm -r $data.trial
   say 'the backup can be restored'
 }
@@ -64,8 +64,10 @@ empty() {
   say "stopped; its data is now in $aside"
 }
 
+# A drill records no predecessor, so that it can never stop the cluster that is still working.
 restore() {
-  restore_to $data --wait "$wait"
+  case $* in drill) set -- ;; *) set -- --replaces="$(cat replaces)" ;; esac
+  restore_to $data --wait "$wait" "$@"
   chown -R fencepost: $data/
   cp $data/identity $data-machine/restored-identity
   sync
@@ -82,7 +84,7 @@ restore_to() {
   program=/opt/fencepost/bin/fencepost
   # The npm archive has no launcher.
   [ -e $program ] || program="/usr/bin/node $program.js"
-  $program restore restore.backup --node-id "$id" --replaces="$(cat replaces)" \
+  $program restore restore.backup --node-id "$id" \
     --config /etc/fencepost/fencepost.conf ${aclfile:+--aclfile "$aclfile"} \
     ${tokens_above:+--tokens-above "$tokens_above"} --data "$@"
 }

@@ -48,7 +48,7 @@ replace_data() {
   echo '2. Stopping the nodes, and moving their data aside.'
   for node in $nodes; do on "$node" restore-node.sh empty; done
   echo '3. Restoring the backup.'
-  on "$first" restore-node.sh restore
+  on "$first" restore-node.sh restore "$(grep -sx drill restore-job/kind)"
   check lost
 }
 

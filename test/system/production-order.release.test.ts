@@ -6,6 +6,7 @@ import { Prng } from '../harness/prng.ts';
 import { repositoryFolder } from '../harness/product.ts';
 import { Site } from '../harness/site.ts';
 import { seedOf } from '../seed.ts';
+import { rehearseRestore } from './production-drill.ts';
 import { findDifferences } from './production-folder.ts';
 import { Load } from './production-load.ts';
 
@@ -45,6 +46,7 @@ const guides = [
   upgrade,
   stopFully,
   restoreOldBackup,
+  drill,
   loseMajority,
   useStaleCopy,
   repeatOldRestore,
@@ -228,6 +230,10 @@ async function stopFully(): Promise<void> {
 async function restoreOldBackup(): Promise<void> {
   await load.stop();
   await restore(blockWith('--restore', 'backup'));
+}
+
+async function drill(): Promise<void> {
+  await rehearseRestore(site);
 }
 
 async function loseMajority(): Promise<void> {

@@ -10,6 +10,7 @@ import { findStoredCluster, type StoredCluster } from '../../recovery/stopped-no
 import { systemCode } from '../../store/platform.ts';
 import { writeError } from '../exit-codes.ts';
 import { type Draft, refusal } from './draft.ts';
+import { askWaivedMachines, refuseMember } from './restore-drill.ts';
 import { survey, surveyMs, withNode } from './survey.ts';
 import { readTarget } from './target.ts';
 
@@ -19,6 +20,8 @@ export const jobFolder = 'restore-job';
 export const planFile = `${jobFolder}/plan.json`;
 /** The value for `fencepost restore --replaces`. */
 export const replacesFile = `${jobFolder}/replaces`;
+/** Contains `drill` or `replacement`. The script of 0.8.0 ignores it. */
+const kindFile = `${jobFolder}/kind`;
 
 const planSchema = z.object({
   backup: z.object({ cluster: z.string(), description: z.string() }),
@@ -94,13 +97,28 @@ async function checkLostMachine({ host, port }: Plan['lost'][number]): Promise<v
   }
   throw refusal(
     `an old node is still running at ${host}, on port ${port}. To replace its cluster, run "sudo ` +
-      'systemctl disable --now fencepost" on that machine. If this restore is only a drill, or ' +
-      `another program uses that port, remove the machine from "lost" in ${planFile} instead.`,
+      'systemctl disable --now fencepost" on that machine. If another program uses that port, ' +
+      `remove the machine from "lost" in ${planFile} instead. For a drill, which needs spare ` +
+      'machines, see docs/operate/backup.md#rehearse-a-restore.',
   );
 }
 
 async function checkData(draft: Draft, plan: Plan): Promise<void> {
-  const { working } = await askClusters(draft);
+  const listedHosts = [...plan.members, ...plan.lost].map(({ host }) => host);
+  const [{ working }, productions] = await Promise.all([
+    askClusters(draft),
+    askWaivedMachines(draft, listedHosts),
+  ]);
+  const machines = plan.members.map((member) => ({ ...member, ...findCluster(draft, member.id) }));
+  for (const production of productions) {
+    for (const machine of machines) refuseMember(machine, production);
+  }
+  const [production] = productions;
+  draft.write(kindFile, production === undefined ? 'replacement\n' : 'drill\n');
+  if (production !== undefined) {
+    const cause = `cluster ${production.status.cluster} is still working at ${production.host}`;
+    writeError(`warning: ${cause}, so this restore is a drill. Keep your applications off it`);
+  }
   const recovered = [...working.keys()].find((cluster) => !plan.working.includes(cluster));
   if (recovered !== undefined) {
     throw refusal(
@@ -110,10 +128,8 @@ async function checkData(draft: Draft, plan: Plan): Promise<void> {
   }
   // The machine's own answer needs no login, certificate or open port.
   const ready = plan.members.find(({ id }) => /^ready$/m.test(stateOf(draft, id)));
-  const unrelated = plan.members.flatMap(({ id, host }) => {
-    const stored = findCluster(draft, id);
-    if (stored === undefined) return [];
-    const { cluster, nodes } = stored;
+  const unrelated = machines.flatMap(({ id, host, cluster, nodes = [] }) => {
+    if (cluster === undefined) return [];
     addReplaced(draft, nodes);
     const keys = working.get(cluster);
     const state = keys === undefined ? '' : `, which is working. Keys in database 0: ${keys}`;

@@ -1,5 +1,6 @@
 import { once } from 'node:events';
 import fs from 'node:fs';
+import https from 'node:https';
 import { createServer } from 'node:net';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
@@ -147,7 +148,8 @@ describe('a restore', () => {
 
   function writeJob(changes: Partial<Plan>, state = identity): Promise<void> {
     const members = [{ id: 1, host: '127.0.0.1' }];
-    const plan: Plan = { backup: { cluster, description: '' }, working: [], members, lost: [] };
+    const lost = healthy.hosts.slice(1).map((host) => ({ host, port: 7379 }));
+    const plan: Plan = { backup: { cluster, description: '' }, working: [], members, lost };
     return withDraft(folder, (draft) => {
       draft.write(planFile, JSON.stringify({ ...plan, ...changes }));
       draft.write('restore-job/plan.env', '');
@@ -199,6 +201,44 @@ describe('a restore', () => {
     for (const name of ['admin.password', 'history.json']) fs.rmSync(join(folder, name));
     await check('data');
     expect(output).toMatch(/can't ask whether .*node 1 is unreadable/s);
+  });
+
+  describe('with machines that the operator has removed from "lost"', () => {
+    // The question for the HTTP port must reach no real server.
+    beforeEach(() => {
+      vi.spyOn(https, 'get').mockImplementation(() => {
+        throw new Error('ECONNREFUSED');
+      });
+    });
+
+    const kind = () => fs.readFileSync(join(folder, 'restore-job/kind'), 'utf8');
+
+    function serve(...members: string[]): void {
+      const lines = members.flatMap((each) => {
+        const [id, host] = each.split('=');
+        return [`node${id}`, `peer=${host}:17379`];
+      });
+      send.mockResolvedValue(['cluster', cluster, 'nodes', lines]);
+    }
+
+    test.each([
+      ['by its address, although it is empty', '1=127.0.0.1', false],
+      ['by its data, although it has another name', '1=a.example', true],
+    ])('recognizes a member of the working cluster %s', async (_, member, hasData) => {
+      serve(member, '2=127.0.0.2', '3=127.0.0.3');
+      await writeJob({ working: [cluster], lost: [] }, hasData ? identity : '');
+      await expect(check('data')).rejects.toThrow('127.0.0.1 is a member of cluster');
+    });
+
+    test('is a drill on a retired machine, but only while they have a majority', async () => {
+      serve('2=127.0.0.2', '3=127.0.0.3');
+      await writeJob({ working: [cluster], lost: [] });
+      await check('data');
+      expect(kind()).toBe('drill\n');
+      send.mockRejectedValue(new Error('CLUSTERDOWN'));
+      await check('data');
+      expect(kind()).toBe('replacement\n');
+    });
   });
 
   test('no longer runs after another setup', async () => {

@@ -1,0 +1,58 @@
+import { afterAll, beforeAll, describe, expect, test } from 'vitest';
+import { blocksOf, printedCommands } from '../harness/manual.ts';
+import { Site } from '../harness/site.ts';
+import { rehearse, waiveLostMachines } from './production-drill.ts';
+
+/* Restores after the operator has removed machines from `lost`. The tests share a cluster. */
+
+const status = 'fencepost call FENCEPOST STATUS';
+let site: Site;
+
+const processes = () => site.paste('cat "$SITE"/hosts/*.[123]/pid');
+const untilOk = () => site.asAdmin('fencepost cluster status --wait');
+
+describe.skipIf(process.platform !== 'linux')('a restore', { timeout: 600_000 }, () => {
+  beforeAll(async () => {
+    site = await Site.create();
+    for (const step of [1, 2, 3]) await site.paste(blocksOf(step).join(''));
+    await site.asAdmin('fencepost call KLOCK kept keeper 3600000; fencepost backup locks.backup');
+  }, 600_000);
+  afterAll(() => site.remove());
+
+  test('refuses a drill on a member, and stops no node', async () => {
+    const before = await processes();
+    await expect(rehearse(site, '10.0.0.3')).rejects.toThrow(/is a member of .*stopped no node/s);
+    expect(await processes()).toBe(before);
+    await untilOk();
+  });
+
+  test("refuses if the waived machines are serving, but it can't log in", async () => {
+    const script = site.paste(`cd ../drill
+      sed -i '/"adminPasswords"/{n;s/".*"/"wrong"/}' history.json
+      echo wrong > admin.password; sed -i '/^user admin /d' fencepost/users.acl
+      sh restore-job/restore.sh`);
+    await expect(script).rejects.toThrow(/could stop its cluster.*stopped no node/s);
+  });
+
+  test('records no predecessor in a drill on a spare machine', async () => {
+    site.addMachine(9);
+    expect(await rehearse(site)).toContain('this restore is a drill');
+    const state = await site.paste(
+      `cd ../drill; . ./cluster.env; fencepost call GET kept; ${status}`,
+    );
+    expect(state).toContain('keeper');
+    expect(state).not.toContain('predecessors');
+    expect(await untilOk()).toContain(' 1/2/3\n');
+  });
+
+  test('records a predecessor if the waived machines are off, or lack a majority', async () => {
+    for (const number of [1, 3]) await site.on(number, 'systemctl kill');
+    const prepare = 'fencepost cluster setup --restore locks.backup --wait 0 10.0.0.3';
+    const commands = printedCommands(await site.paste(prepare));
+    waiveLostMachines(site);
+    await site.paste(commands);
+    expect(await site.asAdmin(status)).toContain(`@${site.addressOf(1)}:`);
+    const files = () => site.on(2, 'ls /var/lib/fencepost');
+    await expect.poll(files, { timeout: 90_000 }).toContain('superseded');
+  });
+});
