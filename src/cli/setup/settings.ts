@@ -98,10 +98,12 @@ export function shellWord(text: string): string {
 /**
  * Makes `cluster.env` work at any path. A shell doesn't tell a file where it is, so the file looks
  * for its own tag in the current folder. From elsewhere, as in a cron job, it uses the saved path.
+ * A job's folder may have only a link to the file, so the certificate must be there too.
  */
 function withFolder(draft: Draft, text: string): string {
+  const isElsewhere = `[ ! -e ca.crt ] || ! grep -qs ${shortHash(draft.folder)} cluster.env`;
   const header = `export fencepost_folder=${shellWord(draft.folder)}
-! grep -qs ${shortHash(draft.folder)} cluster.env || export fencepost_folder="$PWD" # if moved
+${isElsewhere} || export fencepost_folder="$PWD" # if moved
 `;
   // 0.7.0 wrote absolute paths. One that the operator has pointed elsewhere stays.
   const path =
