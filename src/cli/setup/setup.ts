@@ -92,7 +92,7 @@ async function update(
   const former = formerMembers(readHistory(draft), members);
   removeRestoreJob(draft);
   writeClientSettings(draft, members, config);
-  draft.create('.gitignore', () => ignoredFiles);
+  writeGitFiles(draft);
   const archives = chooseArchives(draft);
   writeInstallers(draft, { isNew, members, files, archives, httpPort: config.number('http-port') });
   const report = [
@@ -108,6 +108,23 @@ async function update(
   );
   await writeRestoreJob(draft, job, { members, lostHosts, config });
   return [...report, ...job.report, restoreSteps(lostHosts)].join('\n');
+}
+
+function writeGitFiles(draft: Draft): void {
+  draft.create('.gitignore', () => ignoredFiles);
+  addLines(draft, '.gitignore', ['/node_modules/']);
+  // With core.autocrlf, git would break cluster.env, and a changed file would restart the nodes.
+  addLines(draft, '.gitattributes', ['/cluster.env -text', '/fencepost/* -text']);
+}
+
+/** Keeps the lines of an earlier release and of the operator. */
+function addLines(draft: Draft, name: string, lines: readonly string[]): void {
+  draft.create(name, () => '');
+  draft.edit(name, (text) => {
+    const missing = lines.filter((line) => !text.split('\n').includes(line));
+    if (missing.length === 0) return text;
+    return `${text.replace(/[^\n]$/, '$&\n')}${missing.join('\n')}\n`;
+  });
 }
 
 const ignoredFiles = `# Secrets. Share and back up these in another way.
