@@ -117,7 +117,7 @@ check_folder() {
   has_program || set -- "$@" --new-program "$version"
   if is_running; then set -- "$@" --running; fi
   for file in $files; do set -- "$@" "$file"; done
-  "$node" check.mjs --etc /etc --id "$id" --address "$address" "$@"
+  "$node" check.mjs --etc /etc --program /opt/fencepost --id "$id" --address "$address" "$@"
 }
 
 # A running node reloads its certificates, and gets its users and members from its cluster.

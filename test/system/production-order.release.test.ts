@@ -49,6 +49,7 @@ const guides = [
   drill,
   loseMajority,
   useStaleCopy,
+  pullWithoutArchive,
   repeatOldRestore,
   bootLostMachines,
 ];
@@ -242,6 +243,22 @@ async function loseMajority(): Promise<void> {
   site.swap(2, 5);
   for (const number of [1, 2]) site.addMachine(number);
   await restore(blockWith('--from-survivors', 'recover'));
+}
+
+/** A colleague pulls an upgrade and adds a user, first without the archive, and then with it. */
+async function pullWithoutArchive(): Promise<void> {
+  const commit = 'git add -A; git -c user.name=a -c user.email=a@example.invalid commit -qm a';
+  await site.paste(`git init -qb main; ${commit}; cp -a . ../colleague`);
+  site.writeArchive(repositoryFolder());
+  await site.install(setup);
+  await site.paste(`${commit}; cd ../colleague; git pull -q ../workstation main
+    echo 'user colleague off' >> fencepost/users.acl`);
+  const commands = printedCommands(await site.paste(`cd ../colleague; ${setup}`));
+  await expect(site.paste(`cd ../colleague; ${commands}`)).rejects.toThrow("node's archive");
+  await site.paste(`cp *.tar.gz ../colleague; cd ../colleague; ${setup}`);
+  expect(await site.paste(`cd ../colleague; ${commands}`)).not.toContain('starting');
+  await site.paste('cd ../colleague; cp --parents revisions fencepost/users.acl ../workstation');
+  await site.install(setup);
 }
 
 async function useStaleCopy(): Promise<void> {

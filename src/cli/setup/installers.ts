@@ -9,7 +9,7 @@ import { type Member, withPort } from './members.ts';
 import { addRevision } from './revisions.ts';
 import { shellWord } from './settings.ts';
 
-/* The folders `node-1`, `node-2` and so on. They contain only copies, so each run replaces them. */
+/* The folders `node-1`, `node-2` and so on. Each run replaces them, and continues their `seen`. */
 
 interface Installation {
   /** Whether this run creates the cluster's folder. */
@@ -22,17 +22,19 @@ interface Installation {
 }
 
 export function writeInstallers(draft: Draft, installation: Installation): void {
-  const { members, httpPort, archives, files } = installation;
+  const { isNew, members, httpPort, archives, files } = installation;
+  const previous: string[] = [];
   for (const name of fs.readdirSync(draft.folder).filter((each) => /^node-\d+$/.test(each))) {
-    if (draft.has(`${name}/node.env`)) draft.remove(name);
+    if (draft.has(`${name}/node.env`)) previous.push(name);
     else if (members.some((member) => folderOf(member) === name)) {
       throw refusal(`${name} exists, but isn't an installer's folder; move it aside`);
     }
   }
+  for (const name of previous) draft.remove(name);
   const installer = readScript('install.sh');
   const check = fs.readFileSync(join(packageFolder, 'dist/cli/setup/machine-check.js'));
-  const programs = archives.map((name) => [name, draft.read(name)] as const);
-  const revisions = addRevision(draft, new Map([...files, ...programs]), installation.isNew);
+  const programs = new Map(archives.map((name) => [name, draft.read(name)]));
+  const { revisions, seen } = addRevision(draft, { files, archives: programs, isNew, previous });
   const httpOf = ({ host }: Member) => withPort(host, httpPort);
   for (const member of members) {
     const folder = folderOf(member);
@@ -52,6 +54,7 @@ export function writeInstallers(draft: Draft, installation: Installation): void 
     for (const name of archives)
       draft.write(`${folder}/${nameInInstaller(name)}`, draft.read(name));
     draft.write(`${folder}/revisions`, revisions);
+    draft.write(`${folder}/seen`, seen);
     draft.write(`${folder}/check.mjs`, check);
     // The installer comes last, so that an incomplete folder has none.
     draft.write(`${folder}/install.sh`, installer);

@@ -1,6 +1,8 @@
+import { createHash } from 'node:crypto';
 import { once } from 'node:events';
 import fs from 'node:fs';
 import { createServer } from 'node:net';
+import { createInterface } from 'node:readline';
 import { parseArgs } from 'node:util';
 
 /*
@@ -14,6 +16,7 @@ const { values: given, positionals: files } = parseArgs({
   allowPositionals: true,
   options: {
     etc: text,
+    program: text,
     id: text,
     address: text,
     'new-program': text,
@@ -25,7 +28,11 @@ const { values: given, positionals: files } = parseArgs({
 const variablesFile = `${given.etc}/fencepost.env`;
 
 const problem =
-  findIgnoredOption() ?? (await findWrongAddress()) ?? findOtherNode() ?? findUnseenRevision();
+  findIgnoredOption() ??
+  (await findWrongAddress()) ??
+  findOtherNode() ??
+  (await findUnseenRevision()) ??
+  (await findDowngrade());
 if (problem !== undefined) {
   process.stderr.write(`node ${given.id}: ${problem}\n`);
   process.exitCode = 1;
@@ -75,29 +82,103 @@ function findOtherNode(): string | undefined {
 }
 
 /** See `revisions.ts`. The installers of 0.7.0 and earlier have recorded no revision. */
-function findUnseenRevision(): string | undefined {
+async function findUnseenRevision(): Promise<string | undefined> {
   const [revision] = linesOf(installed('fencepost/.revision'));
-  if (revision === undefined || linesOf(read('revisions')).includes(revision)) return undefined;
+  if (revision === undefined) return undefined;
+  const listed = linesOf(read('revisions'));
+  const { missing, isCertain } = listed.includes(revision)
+    ? compareParts(revision, listed)
+    : { missing: ['settings'], isCertain: !listed.includes('untracked') };
+  if (missing.length === 0) return undefined;
   const changed = files.filter((name) => read(name) !== installed(name));
   const isNewCluster = hasOtherSecret() && changed.includes('fencepost/node.key');
   if (isNewCluster && !given.running) return undefined;
   const changes = changed.flatMap((name) => [`replace ${name}`, ...changedSettings(name)]);
   if (given['new-program']) changes.push(`replace the program with its ${given['new-program']}`);
   if (changes.length === 0) return undefined;
-  const difference = [
-    "your folder hasn't seen what is installed here, so it may be an old copy. It would:",
-    ...changes.map((change) => `  ${change}`),
-  ].join('\n');
-  if (linesOf(read('revisions')).includes('untracked') && !process.stdin.isTTY) {
-    const advice = 'Continuing, because the folder had no file "revisions". Keep that file.';
-    process.stderr.write(`node ${given.id}: warning: ${difference}\n${advice}\n`);
-    return undefined;
-  }
+  const reason = listed.includes(revision)
+    ? `your folder hasn't had this node's ${missing.join(', ')}, which git leaves out. It would:`
+    : "your folder hasn't seen what is installed here, so it may be an old copy. It would:";
+  const difference = [reason, ...changes.map((change) => `  ${change}`)].join('\n');
+  if (!isCertain) return await confirm(difference);
+  const accept = `echo ${revision} | tee -a revisions >> node-${given.id}/seen`;
   return [
     difference,
     'This node is unchanged. Use the newest folder, or copy the changes that you want to keep into',
-    `yours, run "echo ${revision} >> revisions" there, and repeat "fencepost cluster setup".`,
+    `yours, run "${accept}" there,`,
+    'and repeat "fencepost cluster setup".',
   ].join('\n');
+}
+
+interface Comparison {
+  /** The names of the installed parts that the folder hasn't had. */
+  readonly missing: readonly string[];
+  /** A fresh checkout has no past, so its secrets may as well be newer than the machine's. */
+  readonly isCertain: boolean;
+}
+
+function compareParts(revision: string, listed: readonly string[]): Comparison {
+  const seen = linesOf(read('seen')).map((line) => line.split(' '));
+  if (seen.some(([name]) => name === revision)) return { missing: [], isCertain: true };
+  // Only the last version before the machine's revision counts, and the later ones. Suppose that a
+  // colleague has deleted a user: the folder also lacked that user once, but it has it now.
+  const versions = seen.filter((words) => words.length > 1);
+  const isEarlier = ([name = '']: readonly string[]): boolean =>
+    listed.slice(0, listed.indexOf(revision)).includes(name);
+  const start = versions.findLastIndex(isEarlier);
+  const had = versions.slice(Math.max(start, 0)).map((words) => words.slice(1));
+  const parts = installedParts();
+  const nameOf = (part: string): string => part.replace(/=\w+$/, '');
+  const unknown = parts.filter((part) => !had.some((version) => version.includes(part)));
+  const usersOf = (some: readonly string[]): readonly string[] =>
+    some.filter((part) => part.startsWith('user:')).map(nameOf);
+  const present = usersOf(parts);
+  const deleted = usersOf(had.at(-1) ?? [])
+    .filter((name) => present.length > 0 && !present.includes(name))
+    .filter((name) => had.every((version) => usersOf(version).includes(name)));
+  return {
+    missing: [...unknown.map(nameOf), ...deleted.map((name) => `deletion of ${name}`)],
+    isCertain: start >= 0,
+  };
+}
+
+/** Returns the same words as `partsOf` in `revisions.ts`. */
+function installedParts(): readonly string[] {
+  const hashOf = (content: string | Buffer): string =>
+    createHash('sha256').update(content).digest('hex').slice(0, 12);
+  const archive = read(`${given.program}/archive.sha256`).slice(0, 12);
+  const parts = archive === '' ? [] : [`archive=${archive}`];
+  for (const name of files.filter((each) => !/\.(conf|crt)$/.test(each) && installed(each))) {
+    const bytes = fs.readFileSync(`${given.etc}/${name}`);
+    if (name === 'fencepost/users.acl') {
+      for (const [line, user] of String(bytes).matchAll(/^user (\S+).*/gm))
+        parts.push(`user:${user}=${hashOf(line)}`);
+    } else parts.push(`${name}=${hashOf(bytes)}`);
+  }
+  return parts;
+}
+
+async function findDowngrade(): Promise<string | undefined> {
+  const wanted = given['new-program'];
+  const [, present] = /"version": *"([\d.]+)/.exec(read(`${given.program}/package.json`)) ?? [];
+  if (wanted === '' || present === undefined) return undefined;
+  if (wanted.localeCompare(present, 'en', { numeric: true }) >= 0) return undefined;
+  return await confirm(`this is a downgrade from ${present} to ${wanted}.`);
+}
+
+/**
+ * Warns, and asks at a terminal. A script may intend the change, so it continues.
+ *
+ * @returns the refusal, if the operator declines
+ */
+async function confirm(warning: string): Promise<string | undefined> {
+  process.stderr.write(`node ${given.id}: warning: ${warning}\n`);
+  if (!process.stdin.isTTY) return undefined;
+  process.stderr.write('Type "yes" to install anyway: ');
+  const lines = createInterface({ input: process.stdin });
+  const { value: answer } = await lines[Symbol.asyncIterator]().next();
+  lines.close();
+  return answer?.trim() === 'yes' ? undefined : 'cancelled, so this node is unchanged';
 }
 
 function changedSettings(name: string): readonly string[] {

@@ -1,48 +1,96 @@
 import { createHash } from 'node:crypto';
 import { decodeSavedText } from '../../base/saved-text.ts';
-import { writeError } from '../exit-codes.ts';
 import type { Draft } from './draft.ts';
 
 /*
- * A revision is one version of the installers' content. The folder lists all that it has seen, and
- * a machine stores the one that it has. Half of the name depends on the earlier revisions: suppose
- * that a colleague has removed a setting again. A copy that still has it must not know the result.
+ * A revision is one version of the installers' content. The file `revisions` lists them in order,
+ * and a machine stores the one that it has. Half of the name depends on the earlier revisions:
+ * suppose that a colleague has removed a setting again. A copy that still has it must not know the
+ * result.
+ *
+ * "git pull" brings a colleague's revision and its settings, but not its secrets and archive. So
+ * the installers, which git ignores, have a second list. Each line of `seen` names a revision that
+ * this copy of the folder has written, and the hashes of its parts outside git. `machine-check.ts`
+ * compares those with the machine. Each user is a part, because an operator may receive the newest
+ * users file, and add to it before the next setup.
  */
 
 const file = 'revisions';
 
-const OLD_SECRETS =
-  "warning: this folder's secrets, users or archives are those of an earlier revision, and the " +
-  'installers would bring them back. Git leaves them out, so get them from the newest folder.';
+type Files = ReadonlyMap<string, Buffer>;
+
+interface Content {
+  readonly files: Files;
+  readonly archives: Files;
+  /** Whether this run creates the cluster's folder. */
+  readonly isNew: boolean;
+  /** The folders of the installers that the previous run has written. */
+  readonly previous: readonly string[];
+}
 
 /**
- * Returns the installers' list, which ends with the revision of these contents. It starts with
- * `untracked` if the folder had none, as in a pipeline that was written for 0.7.0 or earlier.
+ * Returns the installers' lists, which end with the revision of this content. `revisions` starts
+ * with `untracked` if the folder had none, as in a pipeline that was written for 0.7.0 or earlier.
  */
 export function addRevision(
   draft: Draft,
-  files: ReadonlyMap<string, Buffer>,
-  isNew: boolean,
-): string {
+  { files, archives, isNew, previous }: Content,
+): { readonly revisions: string; readonly seen: string } {
   const isTracked = isNew || draft.has(file);
-  const { lines = [] } = draft.has(file) ? decodeSavedText(draft.read(file), file) : {};
-  // Skips anything else, such as the markers of a merge conflict.
-  const seen: string[] = lines.join(' ').match(/[\da-f]{12}-[\da-f]{12}/g) ?? [];
-  const hashOf = (isInGit: boolean): string => {
-    const some = [...files].filter(([name]) => /\.(conf|crt)$/.test(name) === isInGit);
+  const listed = readRevisions(draft, file);
+  const hashOf = (inGit: boolean): string => {
+    const some = [...files, ...archives].filter(([name]) => isInGit(name) === inGit);
     return shortHash(some.map(([, bytes]) => shortHash(bytes)).join()).slice(0, 6);
   };
-  // "git pull" brings a colleague's revision, but not its secrets and archives.
-  const outsideGit = hashOf(false);
-  const content = outsideGit + hashOf(true);
-  if (!seen.at(-1)?.startsWith(content)) seen.push(`${content}-${shortHash(seen.join())}`);
-  const matchAt = seen.slice(0, -1).findLastIndex((revision) => revision.startsWith(outsideGit));
-  if (matchAt >= 0 && matchAt < seen.length - 2) writeError(OLD_SECRETS);
-  const text = `${seen.join('\n')}\n`;
+  const content = hashOf(false) + hashOf(true);
+  if (!listed.at(-1)?.startsWith(content)) listed.push(`${content}-${shortHash(listed.join())}`);
+  const text = `${listed.join('\n')}\n`;
   draft.write(file, text);
-  return isTracked ? text : `untracked\n${text}`;
+  const seen = new Set(previous.flatMap((folder) => readSeen(draft, folder)));
+  seen.add(`${listed.at(-1)} ${partsOf({ files, archives })}`);
+  return { revisions: isTracked ? text : `untracked\n${text}`, seen: `${[...seen].join('\n')}\n` };
 }
 
 export function shortHash(content: string | Buffer): string {
   return createHash('sha256').update(content).digest('hex').slice(0, 12);
+}
+
+function readRevisions(draft: Draft, name: string): string[] {
+  // Skips anything else, such as the markers of a merge conflict.
+  return [...(textOf(draft, name).match(/[\da-f]{12}-[\da-f]{12}/g) ?? [])];
+}
+
+function readSeen(draft: Draft, folder: string): readonly string[] {
+  if (draft.has(`${folder}/seen`))
+    return textOf(draft, `${folder}/seen`).split('\n').filter(Boolean);
+  // An installer of 0.8.0 has no such list, but it is a copy of the folder's last revision.
+  const revision = readRevisions(draft, `${folder}/${file}`).at(-1);
+  const copies = (variable: string): Files => {
+    const pattern = new RegExp(`^${variable}='?([^'\n]*)`, 'm');
+    const names = pattern.exec(textOf(draft, `${folder}/node.env`))?.[1]?.split(' ') ?? [];
+    const present = names.filter((name) => draft.has(`${folder}/${name}`));
+    return new Map(present.map((name) => [name, draft.read(`${folder}/${name}`)]));
+  };
+  if (revision === undefined) return [];
+  return [`${revision} ${partsOf({ files: copies('files'), archives: copies('archives') })}`];
+}
+
+/** Returns words of the form NAME=HASH. `machine-check.ts` describes a machine in the same way. */
+function partsOf({ files, archives }: Pick<Content, 'files' | 'archives'>): string {
+  const parts = [...archives.values()].map((bytes) => `archive=${shortHash(bytes)}`);
+  for (const [name, bytes] of files) {
+    if (name === 'fencepost/users.acl') {
+      for (const [line, user] of String(bytes).matchAll(/^user (\S+).*/gm))
+        parts.push(`user:${user}=${shortHash(line)}`);
+    } else if (!isInGit(name)) parts.push(`${name}=${shortHash(bytes)}`);
+  }
+  return parts.join(' ');
+}
+
+function isInGit(name: string): boolean {
+  return /\.(conf|crt)$/.test(name);
+}
+
+function textOf(draft: Draft, name: string): string {
+  return draft.has(name) ? decodeSavedText(draft.read(name), name).lines.join('\n') : '';
 }

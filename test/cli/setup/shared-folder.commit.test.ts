@@ -7,6 +7,7 @@ import { join } from 'node:path';
 import { beforeEach, expect, onTestFinished, test, vi } from 'vitest';
 import { setUp } from '../../../src/cli/setup/setup.ts';
 import { fencepostVersion } from '../../../src/telemetry/version.ts';
+import { lacks } from '../../harness/requirements.ts';
 
 const config = 'fencepost/fencepost.conf';
 let root = '';
@@ -15,15 +16,41 @@ const sh = (script: string) => execSync(script, { cwd: root, encoding: 'utf8' })
 const setup = (name: string) => setUp(join(root, name), ['127.0.0.1'], {});
 const authority = (script: string) => sh(`set -eu; ${script}; printf %s "$FENCEPOST_CACERT"`);
 
-/** Returns the installer's refusal, or installs the files. */
+const archive = `fencepost-${fencepostVersion}.tgz`;
+const users = 'fencepost/users.acl';
+const check =
+  `"${process.execPath}" check.mjs --etc ../../etc --program ../../etc --id 1 ` +
+  `--address 127.0.0.1 --new-program ${fencepostVersion} ` +
+  `${config} ${users} fencepost/cluster-secret`;
+
+/** Returns the installer's refusal, or installs the files and returns its warnings. */
 async function install(name: string): Promise<string> {
   await setup(name);
-  const args = `check.mjs --etc ../../etc --id 1 --address 127.0.0.1 ${config}`.split(' ');
-  const { status, stderr } = spawnSync(process.execPath, args, { cwd: join(root, name, 'node-1') });
-  if (status === 0)
-    sh(`cp -r ${name}/fencepost etc; tail -n 1 ${name}/revisions > etc/fencepost/.revision`);
+  const { status, stderr } = spawnSync('sh', ['-c', check], { cwd: join(root, name, 'node-1') });
+  if (status === 0) {
+    sh(`cp -r ${name}/node-1/fencepost etc; sha256sum < ${name}/${archive} > etc/archive.sha256
+      tail -n 1 ${name}/revisions > etc/fencepost/.revision`);
+  }
   return String(stderr);
 }
+
+/** Lets the folder `a` install a change. Its copy `b` gets only the files that git carries. */
+async function pullAfter(change: string): Promise<void> {
+  sh(`echo 'user leaver off' >> a/${users}`);
+  await install('a');
+  sh(`cp -r a b; cd a; ${change}`);
+  expect(await install('a')).toBe('');
+  sh(`cp a/revisions b; cp a/${config} b/fencepost`);
+}
+
+const changes = [
+  ['archive', `echo fix > ${archive}`],
+  ['deletion of user:leaver', `sed -i '/^user leaver/d' ${users}`],
+  ['user:leaver', `sed -i 's/^user leaver off/& ~a/' ${users}`],
+  ['fencepost/cluster-secret', 'openssl rand -hex 32 >> fencepost/cluster-secret'],
+];
+const nightly = { tags: 'nightly' };
+const addUser = `echo 'user new off' >> b/${users}`;
 
 beforeEach(async () => {
   root = fs.realpathSync(fs.mkdtempSync(join(tmpdir(), "fencepost's $& folder-")));
@@ -59,16 +86,69 @@ test('the revisions of 0.8.0 still count, in the folder and on a node', async ()
   expect(sh('cat a/revisions')).toContain(sh('cat sample'));
 });
 
-test('setup warns if a revision has arrived without its secrets', async () => {
-  const stderr = vi.spyOn(process.stderr, 'write').mockReturnValue(true);
-  onTestFinished(() => stderr.mockRestore());
-  sh("cp -r a b; echo 'user new off' >> a/fencepost/users.acl");
+test.each(changes)('a pull is refused until it has the %s', nightly, async (part, change) => {
+  await pullAfter(change);
+  sh(addUser);
+  const refusal = new RegExp(`hasn't had this node's ${part},.*This node is unchanged`, 's');
+  expect(await install('b')).toMatch(refusal);
+  expect(await install('b')).toMatch(refusal);
+  sh(`cp -r a/fencepost a/${archive} b; ${addUser}`);
+  expect(await install('b')).toBe('');
+});
+
+test("an outdated copy's commit doesn't disturb the complete folder", nightly, async () => {
+  await pullAfter(`echo fix > ${archive}`);
+  await setup('b');
+  sh(`cp b/revisions a; echo max-ttl 5000 >> a/${config}`);
+  expect(await install('a')).toBe('');
+});
+
+test('a folder of 0.8.0 upgrades its own nodes, and notices an incomplete pull', async () => {
+  await pullAfter(`rm node-1/seen; echo fix > ${archive}`);
+  sh('rm b/node-1/seen');
+  const refusal = await install('b');
+  expect(refusal).toMatch(/hasn't had this node's archive,.*This node is unchanged/s);
+  sh(`cd b; ${/"(echo .*?)"/.exec(refusal)?.[1]}`);
+  expect(await install('b')).toBe('');
+});
+
+test('a fresh checkout installs its secrets, with a warning if they differ', async () => {
+  await install('a');
+  sh(`cp -r a b; rm -r b/node-1 b/history.json; echo max-ttl 5000 >> b/${config}`);
+  expect(await install('b')).toBe('');
+  sh(`rm -r b/node-1 b/history.json; echo fix > b/${archive}`);
+  expect(await install('b')).toMatch(/warning: .* archive,/);
+  expect(sh('cat etc/archive.sha256')).toBe(sh(`sha256sum < b/${archive}`));
+});
+
+test('the installer warns a script of a downgrade, but not of an upgrade', nightly, async () => {
+  sh(`echo '{ "version": "0.5.0" }' > etc/package.json`);
+  expect(await install('a')).toBe('');
+  sh(`echo '{ "version": "0.100.0" }' > etc/package.json; echo max-ttl 5000 >> a/${config}`);
+  expect(await install('a')).toContain(`downgrade from 0.100.0 to ${fencepostVersion}`);
+  expect(sh(`cat etc/${config}`)).toContain('max-ttl 5000');
+});
+
+test.skipIf(lacks('script'))('the installer asks before a downgrade at a terminal', nightly, () => {
+  sh(`echo '{ "version": "0.100.0" }' > etc/package.json`);
+  const cwd = join(root, 'a/node-1');
+  const answer = (input: string) =>
+    spawnSync('script', ['-qec', check, '/dev/null'], { cwd, input }).status;
+  expect(['no\n', '\x04', 'yes\n'].map(answer)).toEqual([1, 1, 0]);
+});
+
+test('a job for 0.7.0 finds the files through a link to cluster.env', () => {
+  const job = 'mkdir job; cd job; ln -s ../a/cluster.env .; . ./cluster.env';
+  expect(authority(job)).toBe(`${root}/a/ca.crt`);
+});
+
+test('a folder of an earlier release survives autocrlf, and ignores node_modules', async () => {
+  sh("rm a/.gitattributes; printf '/node-*/' > a/.gitignore");
   await setup('a');
-  expect(stderr.mock.calls.join()).not.toContain('earlier revision');
-  sh('cp a/revisions b');
-  await setup('b');
-  await setup('b');
-  expect(stderr.mock.calls.join().match(/earlier revision/g)).toHaveLength(2);
+  await setup('a');
+  expect(sh('cat a/.gitignore')).toBe('/node-*/\n/node_modules/\n');
+  sh(`cd a; git init -q; git add -A; git -c core.autocrlf=true checkout-index -a --prefix=../b/
+    cmp cluster.env ../b/cluster.env && cmp ${config} ../b/${config}`);
 });
 
 test('cluster.env names its own folder, also in a copy, and from another folder', async () => {
@@ -90,8 +170,8 @@ test("the cluster.env of 0.7.0 follows its folder, but keeps the operator's path
 test('git takes no secret and no archive', () => {
   const names = sh('cd a; git init -q; git ls-files -o --exclude-per-directory=.gitignore | xargs');
   expect(names).toBe(
-    `.gitignore ca.crt cluster.env fencepost/ca.crt ${config} fencepost/node.crt ` +
-      'prometheus-job.yml revisions\n',
+    `.gitattributes .gitignore ca.crt cluster.env fencepost/ca.crt ${config} ` +
+      'fencepost/node.crt prometheus-job.yml revisions\n',
   );
 });
 
