@@ -3,7 +3,10 @@ import { Connection } from '../harness/connection.ts';
 import { runMain } from '../harness/run-main.ts';
 import { type ServerProcess, startServer } from '../harness/server-process.ts';
 
-/* Scripts that were written for a release, and that rely on more than the names of its flags. */
+/*
+ * Scripts that were written for a release, and that rely on more than the names of its flags. The
+ * one with a link to `cluster.env` is in `setup/shared-folder.commit.test.ts`.
+ */
 
 let server: ServerProcess;
 let client: Connection;

@@ -136,10 +136,11 @@ function compareParts(revision: string, listed: readonly string[]): Comparison {
   const deleted = usersOf(had.at(-1) ?? [])
     .filter((name) => present.length > 0 && !present.includes(name))
     .filter((name) => had.every((version) => usersOf(version).includes(name)));
-  return {
-    missing: [...unknown.map(nameOf), ...deleted.map((name) => `deletion of ${name}`)],
-    isCertain: start >= 0,
-  };
+  const missing = [...unknown.map(nameOf), ...deleted.map((name) => `deletion of ${name}`)];
+  // An operator may have received a part, and changed it again before the next setup.
+  const changed = had.at(-1)?.filter((part) => !had[0]?.includes(part)) ?? [];
+  const isOld = (name: string): boolean => !changed.some((part) => nameOf(part) === name);
+  return { missing, isCertain: start >= 0 && missing.some(isOld) };
 }
 
 /** Returns the same words as `partsOf` in `revisions.ts`. */

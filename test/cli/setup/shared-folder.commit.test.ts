@@ -96,6 +96,13 @@ test.each(changes)('a pull is refused until it has the %s', nightly, async (part
   expect(await install('b')).toBe('');
 });
 
+test('a user that was received and changed again gets only a warning', nightly, async () => {
+  await pullAfter(`sed -i 's/^user leaver off/& ~a/' ${users}`);
+  sh(`sed 's/^user leaver off/& ~b/' a/${users} > b/${users}`);
+  expect(await install('b')).toMatch(/warning: .* user:leaver,/);
+  expect(sh(`cat etc/${users}`)).toContain('~b ~a');
+});
+
 test("an outdated copy's commit doesn't disturb the complete folder", nightly, async () => {
   await pullAfter(`echo fix > ${archive}`);
   await setup('b');
