@@ -72,6 +72,6 @@ test.for(['lock', 'get', 'cluster add', 'check', '--lock x'])(
     const { stdout } = await runMain([...path.split(' '), '--help']);
     const [own, connection] = stdout.split('\nConnection options:\n');
     expect(own).toContain('\nOptions:\n');
-    expect(connection?.split('\n\n')[0]?.match(/^ {2}-/gm)).toHaveLength(12);
+    expect(connection?.split('\n\n')[0]?.match(/^ {2}-/gm)).toHaveLength(13);
   },
 );

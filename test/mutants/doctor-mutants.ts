@@ -105,7 +105,7 @@ export const doctorMutants: readonly Mutant[] = [
   {
     ...mutant('late-script-unreported', 'a late release that compares the owner is not reported', {
       file: examination,
-      from: 'this.#report.lapsed(suspicionOfNamed(lapse), intent);',
+      from: 'this.#report.lapsed(suspicionOfNamed(this, lapse), intent);',
       to: 'this.#report.settled(lapse);',
     }),
     seed: 6,
