@@ -155,7 +155,7 @@ test('errors never repeat a password', async () => {
     ['--url', url.replace('redis://', '')],
     ['--url', url, '--requirepass-file', file],
     [`--password=${password}`],
-    [`-a${password}`],
+    [`-P${password}`],
   ]) {
     const { code, stderr } = await runMain(['get', 'a', ...flags], { env });
     expect([code, stderr.includes(password)], stderr).toEqual([64, false]);

@@ -149,13 +149,15 @@ test('client addresses take turns with their slow requests', () => {
   expect(logOf(cluster)).toBe('aXbc');
 });
 
-test('the slow request of a closed connection does not run', () => {
+test('a slow request runs if its client has closed the connection, but not if the node has', () => {
   const cluster = new SmallCluster().lead(1);
-  const client = cluster.node(1).open();
-  runSlow(client, 'a');
-  client.close();
+  const [left, killed] = [cluster.node(1).open(), cluster.node(1).open()];
+  runSlow(left, 'a');
+  runSlow(killed, 'b');
+  left.close();
+  killed.connection.close('closed by a command');
   cluster.settle();
-  expect(logOf(cluster)).toBeUndefined();
+  expect(logOf(cluster)).toBe('a');
 });
 
 test('large requests wait for room on the link, and small ones pass them', () => {
@@ -230,7 +232,7 @@ test('a command whose reply has no room on the link is rolled back until it has'
   expect(answers.every((answer) => plainReply(answer) === value)).toBe(true);
 });
 
-test('a busy leader forgets the requests of a closed connection after their deadline', () => {
+test('a busy leader forgets the requests of a killed connection after their deadline', () => {
   const cluster = new SmallCluster().lead(1);
   const value = 'v'.repeat(limits.valueBytesMax);
   for (let at = 0; at < 6; at += 1) cluster.node(1).open().ask('SET', `k${at}`, value);
@@ -238,7 +240,7 @@ test('a busy leader forgets the requests of a closed connection after their dead
   const clients = times(6, () => cluster.node(2).open());
   for (const [at, client] of clients.entries()) client.say(`GETDEL k${at}`);
   cluster.settle();
-  for (const client of clients) client.close();
+  for (const { connection } of clients) connection.close('closed by a command');
   cluster.run(limits.leaderWaitMs + 4 * tickMs);
   cluster.replyBytesMax = Number.POSITIVE_INFINITY;
   cluster.settle();
