@@ -45,6 +45,15 @@ describe.skipIf(process.platform !== 'linux')('a restore', { timeout: 600_000 },
     expect(await untilOk()).toContain(' 1/2/3\n');
   });
 
+  test("refuses a member in the drill's folder, which has forgotten production", async () => {
+    const before = await processes();
+    await site.on(9, 'systemctl kill');
+    const prepare = 'fencepost cluster setup --restore locks.backup --wait 0 3=10.0.0.3';
+    const script = site.paste(`cd ../drill; ${prepare}; sh restore-job/restore.sh`);
+    await expect(script).rejects.toThrow(/is a member of .*stopped no node/s);
+    expect(await processes()).toBe(before);
+  });
+
   test('records a predecessor if the waived machines are off, or lack a majority', async () => {
     for (const number of [1, 3]) await site.on(number, 'systemctl kill');
     const prepare = 'fencepost cluster setup --restore locks.backup --wait 0 10.0.0.3';

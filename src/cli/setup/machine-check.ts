@@ -137,10 +137,10 @@ function compareParts(revision: string, listed: readonly string[]): Comparison {
     .filter((name) => present.length > 0 && !present.includes(name))
     .filter((name) => had.every((version) => usersOf(version).includes(name)));
   const missing = [...unknown.map(nameOf), ...deleted.map((name) => `deletion of ${name}`)];
-  // An operator may have received a part, and changed it again before the next setup.
-  const changed = had.at(-1)?.filter((part) => !had[0]?.includes(part)) ?? [];
-  const isOld = (name: string): boolean => !changed.some((part) => nameOf(part) === name);
-  return { missing, isCertain: start >= 0 && missing.some(isOld) };
+  // An operator may have received a part, and changed or deleted it before the next setup.
+  const old = had.at(-1)?.filter((part) => had[0]?.includes(part)) ?? [];
+  const keepsOld = old.some((part) => unknown.map(nameOf).includes(nameOf(part)));
+  return { missing, isCertain: start >= 0 && (keepsOld || deleted.length > 0) };
 }
 
 /** Returns the same words as `partsOf` in `revisions.ts`. */

@@ -105,11 +105,11 @@ async function checkLostMachine({ host, port }: Plan['lost'][number]): Promise<v
 
 async function checkData(draft: Draft, plan: Plan): Promise<void> {
   const listedHosts = [...plan.members, ...plan.lost].map(({ host }) => host);
+  const machines = plan.members.map((member) => ({ ...member, ...findCluster(draft, member.id) }));
   const [{ working }, productions] = await Promise.all([
     askClusters(draft),
-    askWaivedMachines(draft, listedHosts),
+    askWaivedMachines(draft, machines, listedHosts),
   ]);
-  const machines = plan.members.map((member) => ({ ...member, ...findCluster(draft, member.id) }));
   for (const production of productions) {
     for (const machine of machines) refuseMember(machine, production);
   }

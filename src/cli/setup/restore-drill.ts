@@ -28,19 +28,24 @@ export interface Machine {
   readonly host: string;
   /** The cluster to which its data belongs. */
   readonly cluster?: string;
+  /** See `StoredCluster`. */
+  readonly nodes?: readonly string[];
 }
 
 /**
- * Asks the folder's former machines, except the hosts that the plan still lists.
+ * Asks the former machines of the folder and the peers of the machines to restore, except the hosts
+ * that the plan still lists. After a drill, its folder no longer knows the machines of production.
  *
  * @returns nothing unless the restore is a drill
  * @throws FencepostError if a node is serving, but doesn't name its cluster
  */
 export async function askWaivedMachines(
   draft: Draft,
+  machines: readonly Machine[],
   listedHosts: readonly string[],
 ): Promise<readonly Production[]> {
-  const known = readHistory(draft).peers.flatMap(membersOf);
+  const stored = machines.flatMap(({ nodes = [] }) => nodes.map((it) => it.replace(/.*@/, '1=')));
+  const known = [...stored, ...readHistory(draft).peers].flatMap(membersOf);
   const waived = new Map(known.map((member) => [member.host, member]));
   for (const host of listedHosts) waived.delete(host);
   const answers = await Promise.all([...waived.values()].map((each) => ask(draft, each)));

@@ -114,7 +114,7 @@ function writeGitFiles(draft: Draft): void {
   draft.create('.gitignore', () => ignoredFiles);
   addLines(draft, '.gitignore', ['/node_modules/']);
   // With core.autocrlf, git would break cluster.env, and a changed file would restart the nodes.
-  addLines(draft, '.gitattributes', ['/cluster.env -text', '/fencepost/* -text']);
+  addLines(draft, '.gitattributes', ['/cluster.env text eol=lf', '/fencepost/* text=auto eol=lf']);
 }
 
 /** Keeps the lines of an earlier release and of the operator. */

@@ -103,6 +103,12 @@ test('a user that was received and changed again gets only a warning', nightly, 
   expect(sh(`cat etc/${users}`)).toContain('~b ~a');
 });
 
+test('a user that may have been received and deleted gets only a warning', nightly, async () => {
+  await pullAfter(`echo 'user guest off' >> ${users}`);
+  sh(addUser);
+  expect(await install('b')).toMatch(/warning: .* user:guest,/);
+});
+
 test("an outdated copy's commit doesn't disturb the complete folder", nightly, async () => {
   await pullAfter(`echo fix > ${archive}`);
   await setup('b');
