@@ -41,6 +41,7 @@ export class ClientWaits {
   /** The unanswered requests that may wait, and their total size. */
   readonly #requests = new Set<Request>();
   #bytes = 0;
+  #endCount = 0;
   readonly #overdue: Worker = { isQueued: false, work: () => this.endOverdue() };
 
   constructor(clock: WaitClock, turn: Turn) {
@@ -48,12 +49,20 @@ export class ClientWaits {
     this.#turn = turn;
   }
 
+  /**
+   * The ends of waits that no leader has confirmed. They have no deadline, so they pile up while a
+   * leader takes waits but commits too slowly.
+   */
+  get endCount(): number {
+    return this.#endCount;
+  }
+
   /** Lets a new request wait for `waitMs`. If too many wait, answers it instead. */
   add(request: Request, waitMs: number, onParked?: () => void): void {
     const keyCount = keysOfWait(request).length;
     const bytes = request.bytes + queueBytes * keyCount;
     if (keyCount > limits.waitedKeyCountMax) return request.finish(TOO_MANY_KEYS);
-    const isFull = this.#requests.size >= limits.waitingCountMax;
+    const isFull = Math.max(this.#requests.size, this.#endCount) >= limits.waitingCountMax;
     if (isFull || this.#bytes + bytes > limits.waitingBytesMax) {
       return request.finish(TOO_MANY_WAITING);
     }
@@ -87,7 +96,7 @@ export class ClientWaits {
       // Most of these waits are already ending: their leader has been asked to answer.
       if (!mayAsk && !isOverdue) continue;
       if (this.#turn.isOver) return this.#turn.enqueue(this.#overdue);
-      if (mayAsk) askToAnswer(request);
+      if (mayAsk) this.#askToAnswer(request);
       else this.#failOverdue(request);
       this.#turn.readClock();
     }
@@ -106,7 +115,7 @@ export class ClientWaits {
       return false;
     request.wait.endMs = nowMs;
     if (reply !== undefined) replaceTimeout(request, reply);
-    if (request.state === 'parked') askToAnswer(request);
+    if (request.state === 'parked') this.#askToAnswer(request);
     return true;
   }
 
@@ -142,7 +151,7 @@ export class ClientWaits {
 
   /** Releases the locks that a request has acquired, unless their owner has used them since. */
   revoke(request: Request, share: Share | undefined): void {
-    tellLeader(request, keysOfWait(request), share);
+    this.#tellLeader(request, keysOfWait(request), share);
   }
 
   /**
@@ -180,24 +189,28 @@ export class ClientWaits {
     inFlight.giveUp(request, () => timeOut(context, request, request.wasTried), this.#clock.nowMs);
     // The client knows that it may have got the lock, so it must not lose it later.
     request.wait.isCancelled = true;
-    if (request.wasTried) tellLeader(request, []);
+    if (request.wasTried) this.#tellLeader(request, []);
   }
-}
 
-/** If leadership moves first, the next leader parks it again, and `endOverdue` repeats this. */
-function askToAnswer(request: Request): void {
-  request.wait.isEnding = true;
-  tellLeader(request, []);
-}
+  /** If leadership moves first, the next leader parks it again, and `endOverdue` repeats this. */
+  #askToAnswer(request: Request): void {
+    request.wait.isEnding = true;
+    this.#tellLeader(request, []);
+  }
 
-/** @param keys the locks to release if the request has already acquired them */
-function tellLeader(request: Request, keys: readonly ByteString[], share?: Share): void {
-  const { work } = request;
-  assert(work.kind === 'command', 'only commands wait');
-  const end = new Request({ kind: 'end-wait', requestId: work.requestId, db: work.db, keys });
-  // In a connection's chain, the end isn't repeated after a later request has run, so it can fail.
-  if (share !== undefined) end.onDone(({ kind }) => kind === 'error' && tellLeader(request, keys));
-  queueOf(request).submit(end, share);
+  /** @param keys the locks to release if the request has already acquired them */
+  #tellLeader(request: Request, keys: readonly ByteString[], share?: Share): void {
+    const { work } = request;
+    assert(work.kind === 'command', 'only commands wait');
+    const end = new Request({ kind: 'end-wait', requestId: work.requestId, db: work.db, keys });
+    this.#endCount += 1;
+    end.onDone(({ kind }) => {
+      this.#endCount -= 1;
+      // In a connection's chain, the end isn't repeated after a later request, so it can fail.
+      if (share !== undefined && kind === 'error') this.#tellLeader(request, keys);
+    });
+    queueOf(request).submit(end, share);
+  }
 }
 
 function replaceTimeout(request: Request, replacement: Reply): void {

@@ -21,8 +21,8 @@ export const asyncWaitMutants: readonly Mutant[] = [
   {
     ...mutant('failed-cancel-forgotten', "a cancellation that a leader has lost isn't repeated", {
       file: 'src/routing/client-waits.ts',
-      from: "kind === 'error' && tellLeader(request, keys)",
-      to: 'kind',
+      from: "share !== undefined && kind === 'error'",
+      to: 'false',
     }),
     nodes: undefined,
     seed: 812000001,

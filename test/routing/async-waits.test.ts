@@ -1,5 +1,5 @@
 import { pino } from 'pino';
-import { describe, expect, test } from 'vitest';
+import { describe, expect, onTestFinished, test } from 'vitest';
 import { limits } from '../../src/base/limits.ts';
 import { followUsers, UsersFileWatch } from '../../src/server/users.ts';
 import type { Client } from '../harness/small-client.ts';
@@ -546,6 +546,24 @@ test('a cancellation that a deposed leader has lost still releases the grant', (
   cluster.heal();
   cluster.run(2_000);
   expect(stateOf(cluster, 'a')).toBe('free');
+});
+
+test('a node refuses new waits while too many ends of waits are unconfirmed', () => {
+  const cluster = new SmallCluster().lead(1);
+  const [holder, client] = [cluster.node(1).open(), cluster.node(2).open()];
+  const { waitingCountMax } = limits;
+  onTestFinished(() => void Object.assign(limits, { waitingCountMax }));
+  Object.assign(limits, { waitingCountMax: 2 });
+  talk(holder, 'KLOCK a me 60000');
+  talk(client, waitFor('a', 'x', 1), waitFor('a', 'y', 2));
+  cluster.isolate(2);
+  client.close();
+  cluster.run(2 * limits.leaderWaitMs);
+  const wait = () => talk(cluster.node(2).open(), 'KLOCK b z 60000 WAIT 100');
+  expect(wait()).toMatch(/^-ERR too many clients of this node are waiting/);
+  cluster.heal();
+  cluster.run(2_000);
+  expect([wait(), client.node.router.waits.endCount]).toEqual([':2', 0]);
 });
 
 test('KPOLL needs a login', () => {

@@ -245,7 +245,12 @@ export class World {
     this.#observeTokens();
     if (this.#touched.size === 0) return;
     const { redlockClientCount, batchClientCount, nodeCount, hasAsyncWaits } = this.profile;
+    // The ends of waits outlast their clients' requests, and each node has its own limit for them.
+    const endCount = this.nodes.reduce((sum, { process }) => {
+      return sum + (process?.router?.waits.endCount ?? 0);
+    }, 0);
     const countMax =
+      endCount +
       waitingMax +
       redlockClientCount * nodeCount * inFlightMax +
       batchClientCount * batchCountMax +
