@@ -490,9 +490,8 @@ export class Examination {
   /** A lease itself records only that its key was free, and not a comparison. */
   #noteCondition({ db, args }: Call): void {
     const key = args[1] ?? '';
-    const hasComparison =
-      args.length > 4 && args.some((arg, at) => at > 2 && /^ifd?eq$/i.test(arg));
-    if (!hasComparison && !this.#watches({ db, key })) return;
+    const isWatched = this.#work.kind === 'transaction' && this.#watches({ db, key });
+    if (!isWatched && !hasComparison(args)) return;
     const lease = this.keyspace.findStored(db, key);
     if (lease !== undefined && isGrantTo(lease, this.#work.caller))
       this.state.recent.noteCompared(lease);
@@ -653,3 +652,14 @@ function findLeaseOf(owner: ByteString, lock: Lease): Lease | undefined {
   const hold = findHold(lock, owner);
   return hold && leaseOfHold(lock, owner, hold);
 }
+
+/** Every SET gets here, so this allocates nothing. */
+function hasComparison(args: readonly ByteString[]): boolean {
+  for (let at = 3; at < args.length - 1; at += 1) {
+    const option = args[at] ?? '';
+    if (option.length > 3 && comparisonOption.test(option)) return true;
+  }
+  return false;
+}
+
+const comparisonOption = /^ifd?eq$/i;
