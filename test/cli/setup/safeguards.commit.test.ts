@@ -200,7 +200,7 @@ describe('a restore', () => {
     await writeJob({}, 'identity AAAA\n');
     for (const name of ['admin.password', 'history.json']) fs.rmSync(join(folder, name));
     await check('data');
-    expect(output).toMatch(/can't ask whether .*node 1 is unreadable/s);
+    expect(output).toMatch(/node 1 is unreadable.*can't ask whether /s);
   });
 
   describe('with machines that the operator has removed from "lost"', () => {
