@@ -10,11 +10,24 @@ export class Violation extends Error {
   }
 }
 
-/** @param details builds the message; called only if the check fails */
+/** The invariants that the current run could have violated. */
+export const testedInvariants = new Set<string>();
+
+/** Records that the run has reached a state in which a faulty server would violate `invariant`. */
+export function couldFail(invariant: string): void {
+  testedInvariants.add(invariant);
+}
+
+/**
+ * Counts the invariant as tested, so an excuse belongs before the call, and not in `condition`.
+ *
+ * @param details builds the message; called only if the check fails
+ */
 export function check(
   condition: boolean,
   invariant: string,
   details: () => string,
 ): asserts condition {
+  couldFail(invariant);
   if (!condition) throw new Violation(invariant, details());
 }
