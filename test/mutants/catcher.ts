@@ -2,10 +2,9 @@ import { messageOf } from '../../src/base/errors.ts';
 import type { SeedRun } from './hunt.ts';
 import type { Mutant } from './mutant.ts';
 
-/** Runs one seed. Returns undefined if the seed lacks a fault or client that the bug needs. */
-export type RunSeed = (seed: number, untilMs?: number) => Promise<SeedRun | undefined>;
+export type RunSeed = (seed: number, untilMs?: number) => Promise<SeedRun>;
 
-export type CatcherOptions = Pick<Mutant, 'catcher' | 'nodes' | 'needs' | 'client'>;
+export type CatcherOptions = Pick<Mutant, 'catcher' | 'nodes' | 'profile' | 'client'>;
 
 /** Loads the code under test, which includes the mutant's edits. */
 export function openCatcher(options: CatcherOptions): Promise<RunSeed> {
@@ -18,29 +17,13 @@ export function openCatcher(options: CatcherOptions): Promise<RunSeed> {
   return options.catcher === 'core' ? openCore() : openSimulator(options);
 }
 
-async function openSimulator({ catcher, nodes, needs = [] }: CatcherOptions): Promise<RunSeed> {
+async function openSimulator({ catcher, nodes, profile }: CatcherOptions): Promise<RunSeed> {
   const { runSeed } = await import('../sim/run.ts');
-  const { drawProfile } = await import('../sim/profile.ts');
-  const { Prng } = await import('../harness/prng.ts');
-  const options = {
-    nodeCount: nodes,
-    isRedlock: catcher === 'redlock',
-    isCareless: catcher === 'careless',
-    isPartial: catcher === 'partial',
-    hasClockTokens: catcher === 'clock-tokens',
-    hasLateLocks: catcher === 'late-locks',
-    isMostlyAsync: catcher === 'async-waits',
-  };
+  const { focuses } = await import('../sim/profile.ts');
+  const focus = focuses.find((each) => each === catcher);
+  const options = { nodeCount: nodes, focus, fields: profile, trace: undefined };
   return async (seed, untilMs) => {
-    const profile = drawProfile(new Prng(seed), options);
-    const drawn = new Set<string>(profile.faults);
-    if (profile.ephemeralClientCount > 0) drawn.add('ephemeral-clients');
-    if (profile.batchClientCount > 0) drawn.add('batch-clients');
-    if (profile.transactionClientCount > 0) drawn.add('transaction-clients');
-    if (profile.lateClientCount) drawn.add('late-clients');
-    if (profile.isGuarded) drawn.add('guarded-clients');
-    if (!needs.every((kind) => drawn.has(kind))) return undefined;
-    const { violation, counts } = await runSeed({ seed, ...options, trace: undefined }, untilMs);
+    const { violation, counts } = await runSeed({ seed, ...options }, untilMs);
     const { simulatedMs } = counts;
     if (violation === undefined) return { invariant: undefined, message: '', simulatedMs };
     const { invariant, message } = violation;

@@ -1,7 +1,7 @@
 import type { Edit, Mutant } from './mutant.ts';
 
 function mutant(name: string, breaks: string, nodes: number, edit: Edit): Mutant {
-  return { name, breaks, edits: [edit], nodes, needs: ['batch-clients'] };
+  return { name, breaks, edits: [edit], nodes, profile: { batchClientCount: 1 } };
 }
 
 /** Mutants for the way of a request from a client's socket to its reply. */

@@ -96,7 +96,7 @@ const guardMutants: readonly Mutant[] = [
 
 /** Mutants for the rules of the doctor and of `--guard-locks`. */
 export const doctorMutants: readonly Mutant[] = [
-  ...guardMutants.map((each): Mutant => ({ ...each, needs: ['guarded-clients'] })),
+  ...guardMutants.map((each): Mutant => ({ ...each, profile: { isGuarded: true } })),
   mutant('taking-unreported', 'a lock that a late holder takes away is not reported', {
     file: examination,
     from: 'report.taken(suspicion, lease, change);',

@@ -210,7 +210,7 @@ export const electionMutants: readonly Mutant[] = [
     classId: 'B18',
     breaks: 'learners count towards the quorum of a commit',
     nodes: 3,
-    needs: ['demote'],
+    profile: { faults: ['demote'] },
     edits: [
       {
         file: 'src/raft/progress.ts',

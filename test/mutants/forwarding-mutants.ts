@@ -135,7 +135,7 @@ export const forwardingMutants: readonly Mutant[] = [
     name: 'blind-rewatch',
     breaks: 'after a failover, EXEC runs although a watched key has changed',
     nodes: 3,
-    needs: ['transaction-clients'],
+    profile: { transactionClientCount: 2 },
     seed: 14,
     edits: [
       {

@@ -66,7 +66,6 @@ async function hunt(order: SearchTask): Promise<HuntResult> {
   for (let seed = order.firstSeed; seed < order.firstSeed + order.seeds; seed += 1) {
     if (spentMs() > order.seconds * 1000) break;
     const run = await runSeed(seed, order.untilMs);
-    if (run === undefined) continue;
     seeds += 1;
     const { invariant, message, simulatedMs } = run;
     if (invariant === undefined) continue;

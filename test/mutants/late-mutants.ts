@@ -13,7 +13,7 @@ function compared(name: string, breaks: string, seed: number, edit: Edit, style 
 
 /** The simulator has to find these, also during crashes and partitions. */
 function simulated(name: string, breaks: string, seed: number, edit: Edit): Mutant {
-  return { name, breaks, seed, edits: [edit], nodes: 3, needs: ['late-clients', 'pause'] };
+  return { name, breaks, seed, edits: [edit], nodes: 3, profile: { lateClientCount: 2 } };
 }
 
 /** The simulator finds these with `LateLockClient`. */

@@ -237,7 +237,7 @@ export const leaseMutants: readonly Mutant[] = [
     name: 'ephemeral-loss',
     breaks: 'ephemeral replies are sent before a majority has written their entry',
     nodes: 3,
-    needs: ['ephemeral-clients'],
+    profile: { ephemeralClientCount: 3 },
     seed: 195,
     edits: [
       {
@@ -252,7 +252,7 @@ export const leaseMutants: readonly Mutant[] = [
     seed: 213,
     breaks: 'a new leader ignores the token ceiling',
     nodes: 1,
-    needs: ['ephemeral-clients', 'power-loss'],
+    profile: { ephemeralClientCount: 3, faults: ['power-loss', 'all-down'] },
     edits: [
       {
         file: 'src/partition/partition.ts',

@@ -53,7 +53,7 @@ export const logMutants: readonly Mutant[] = [
     classId: 'B13',
     breaks: 'a leader never resumes replication after a snapshot',
     nodes: 3,
-    needs: ['isolate'],
+    profile: { faults: ['isolate'] },
     seed: 2,
     edits: [
       {

@@ -103,7 +103,7 @@ export const membershipMutants: readonly Mutant[] = [
     classId: 'B32',
     breaks: 'a node that lost its disk returns with its old id',
     nodes: 3,
-    needs: ['bit-flip'],
+    profile: { faults: ['bit-flip'] },
     edits: [
       {
         file: 'src/raft/types.ts',

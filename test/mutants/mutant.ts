@@ -1,4 +1,4 @@
-import type { FaultKind } from '../sim/profile.ts';
+import type { ProfileFields } from '../sim/profile.ts';
 
 /** One change to the compiled code. */
 export interface Edit {
@@ -36,8 +36,6 @@ export const catchers = [
 
 export type Catcher = (typeof catchers)[number];
 
-type ClientKind = 'batch' | 'ephemeral' | 'transaction' | 'guarded' | 'late';
-
 /** A known bug that is reintroduced into the code. */
 export interface Mutant {
   /**
@@ -58,9 +56,12 @@ export interface Mutant {
   readonly nodes?: number | undefined;
   /** For the comparison: runs only the clients whose name contains this text. */
   readonly client?: string;
-  /** Faults and clients that the bug needs. Seeds without them are skipped. */
-  readonly needs?: readonly (FaultKind | `${ClientKind}-clients`)[];
-  /** The first seed to try. For a rare bug, this is a seed that is known to catch it. */
+  /** For the simulator: the faults, clients and settings that the bug needs. A seed draws the rest. */
+  readonly profile?: ProfileFields;
+  /**
+   * The first seed to try, for a rare bug. The simulator's mutants have none, because each change
+   * to the simulator or the server gives its seeds other runs.
+   */
   readonly seed?: number;
 }
 

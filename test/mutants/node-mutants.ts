@@ -89,7 +89,7 @@ export const nodeMutants: readonly Mutant[] = [
     classId: 'B31',
     breaks: 'after a reconnect, a reply goes to the oldest waiting request',
     nodes: 3,
-    needs: ['link-reset'],
+    profile: { faults: ['link-reset'] },
     edits: [
       {
         file: 'src/routing/in-flight.ts',

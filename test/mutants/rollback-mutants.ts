@@ -6,14 +6,14 @@ export const rollbackMutants: readonly Mutant[] = [
     name: 'rollback-ignored',
     breaks: 'a node with proof of a rollback keeps running',
     nodes: 3,
-    needs: ['rollback'],
+    profile: { faults: ['rollback'] },
     edits: [{ file: 'src/node/peers.ts', from: 'this.#options.onRolledBack(', to: 'void (' }],
   },
   {
     name: 'rollback-forgotten',
     breaks: 'a power failure removes the mark of a rollback',
     nodes: 3,
-    needs: ['rollback'],
+    profile: { faults: ['rollback'] },
     edits: [
       { file: 'src/recovery/incarnation-marks.ts', from: 'syncFolder(disk, folder);', to: '' },
     ],

@@ -1,9 +1,8 @@
 import { expect, test } from 'vitest';
 import { leaseOf, NEVER, tokenOf } from '../../src/keyspace/lease.ts';
 import { array, error, integer, NULL, QUEUED } from '../../src/resp/reply.ts';
-import { Prng } from '../harness/prng.ts';
 import { AsyncWaitChecker } from './async-wait-checker.ts';
-import { drawProfile, isAsyncWaitSeed } from './profile.ts';
+import { smallBuffers } from './profile.ts';
 import { runSeed } from './run.ts';
 
 const cancellation = 'a wait that has ended neither holds nor gets the lock';
@@ -58,20 +57,11 @@ test.each<[string, (checker: AsyncWaitChecker) => void]>([
   expect(checker.leftCount).toBe(1);
 });
 
-test('only high seeds have these waits by themselves, so that named seeds keep their runs', () => {
-  expect([2, 999_998, 1_000_000, 1_000_001].map(isAsyncWaitSeed)).toEqual([
-    false,
-    false,
-    false,
-    true,
-  ]);
-});
-
 test('a short simulation serves, cancels and revokes waits while leaders change', async () => {
-  const options = { seed: 1, nodeCount: 3, isMostlyAsync: true, trace: undefined };
+  const options = { seed: 1, nodeCount: 3, focus: 'async-waits', trace: undefined } as const;
   const pace = { faults: ['crash', 'transfer', 'link-reset'], faultEveryMs: 10_000 } as const;
-  const profile = { ...drawProfile(new Prng(options.seed), options), ...pace };
-  const { violation, counts } = await runSeed({ ...options, profile }, 60_000);
+  const fields = { ...pace, safetyMs: 120_000, connectionLimits: smallBuffers };
+  const { violation, counts } = await runSeed({ ...options, fields }, 60_000);
   expect(violation).toBeUndefined();
   const { asyncServed, asyncCancelledGrants, asyncRevoked, faults } = counts;
   expect([asyncServed, asyncCancelledGrants, asyncRevoked, faults]).not.toContain(0);

@@ -19,13 +19,13 @@ function resultOf(seed: number, count = 1) {
 test('the seeds of a commit must show every kind of fault and client', () => {
   const clients = Object.keys(profileOf(1)).filter((name) => name.endsWith('ClientCount'));
   const kinds = [...faultKinds, 'rollback', 'add', 'remove', 'replace', ...clients];
-  const others = ['heartbeat clients', 'overload client', '1 nodes', '3 nodes', '5 nodes'];
+  const others = ['1 nodes', '3 nodes', '5 nodes'];
   const { missing } = new Cover(1, options);
   expect([...kinds, ...others].filter((kind) => !missing.has(kind))).toEqual([]);
 });
 
 test('with --partial, they must show every kind of sick part', () => {
-  const { missing } = new Cover(1, { ...options, isPartial: true });
+  const { missing } = new Cover(1, { ...options, focus: 'partial' });
   expect(sicknessKinds.filter((kind) => !missing.has(`sick:${kind}`))).toEqual([]);
 });
 

@@ -1,10 +1,16 @@
 import { Prng } from '../harness/prng.ts';
-import { drawProfile, type Profile, type ProfileOptions } from './profile.ts';
+import {
+  type Clients,
+  clientKinds,
+  drawProfile,
+  type Profile,
+  type ProfileOptions,
+} from './profile.ts';
 import type { RunCounts, RunResult } from './run.ts';
 import { sicknessKinds } from './sick-parts.ts';
 
 /*
- * `npm run sim -- --cover` runs a few short seeds in which every feature occurs. A feature is a
+ * `npm run sim -- --cover` runs a few seeds in which every feature occurs. A feature is a
  * kind of fault, client or cluster. The seeds are derived from the profiles, so they stay complete
  * when `drawProfile` changes.
  *
@@ -16,10 +22,8 @@ const candidateCount = 400;
 /** Ends the search for a feature that never occurs, such as a client that no longer works. */
 const roundsMax = 8;
 
-type ClientCountName = Extract<keyof Profile, `${string}ClientCount`>;
-
 /** The count that shows that a kind of client got replies, if the run has one. */
-const clientCounts: Readonly<Record<ClientCountName, keyof RunCounts | undefined>> = {
+const clientCounts: Readonly<Record<keyof Clients, keyof RunCounts | undefined>> = {
   transactionClientCount: 'executed',
   channelClientCount: 'heard',
   flushClientCount: undefined,
@@ -30,6 +34,12 @@ const clientCounts: Readonly<Record<ClientCountName, keyof RunCounts | undefined
   redlockClientCount: 'quorums',
   workerClientCount: 'findings',
   lateClientCount: 'lateDropped',
+  lateLockClientCount: 'lateUnlocks',
+  asyncClientCount: 'asyncServed',
+  heartbeatClientCount: undefined,
+  overloadClientCount: undefined,
+  listClientCount: undefined,
+  loginClientCount: undefined,
 };
 
 interface Candidate {
@@ -94,25 +104,19 @@ function likelyFeatures(profile: Profile): readonly string[] {
 }
 
 /** Ignores the clients of a single node, because they are never forwarded or failed over. */
-function clientsOf(profile: Profile): readonly ClientCountName[] {
-  // The cast is safe: these are the keys of an object of this type.
-  const names = Object.keys(clientCounts) as ClientCountName[];
-  return names.filter((name) => profile.nodeCount > 1 && (profile[name] ?? 0) > 0);
+function clientsOf(profile: Profile): readonly (keyof Clients)[] {
+  return clientKinds.filter((name) => profile.nodeCount > 1 && profile[name] > 0);
 }
 
 /** Returns the features that occur whenever the profile has them. */
 function settingsOf(profile: Profile): readonly string[] {
-  const { nodeCount, flushClientCount, workerClientCount = 0, network } = profile;
+  const { nodeCount, workerClientCount, network } = profile;
   const isCluster = nodeCount > 1;
   const settings = {
     [`${nodeCount} nodes`]: true,
     'several partitions': profile.partitionCount > 1,
-    // See `otherClients` for the conditions of these two.
-    'heartbeat clients': isCluster && flushClientCount > 1,
-    'overload client': isCluster && profile.hasOverload === true && flushClientCount <= 1,
-    'guarded workers': workerClientCount > 0 && profile.isGuarded === true,
-    'unguarded workers': workerClientCount > 0 && profile.isGuarded !== true,
-    Redlock: profile.redlockClientCount > 0,
+    'guarded workers': workerClientCount > 0 && profile.isGuarded,
+    'unguarded workers': workerClientCount > 0 && !profile.isGuarded,
     upgrade: profile.upgradeAtMs > 0,
     'encoded messages': isCluster && profile.encodesMessages,
     'lost frames': isCluster && network.lossOneIn > 0,

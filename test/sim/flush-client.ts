@@ -11,7 +11,7 @@ const reconnectMicros = 300_000;
 const keyCount = 12;
 
 /**
- * Fills and flushes database 1, which no other kind of client uses. These clients affect each
+ * Fills and flushes database 9, which no other kind of client uses. These clients affect each
  * other's replies, so only the lease book and the state hashes check the result.
  */
 export class FlushClient {
@@ -38,7 +38,7 @@ export class FlushClient {
     this.#epoch += 1;
     this.#after(delayMicros, () => {
       if (!this.#connection.connect()) return this.#begin(reconnectMicros);
-      this.#connection.ask(['SELECT', '1'], () => this.#continue());
+      this.#connection.ask(['SELECT', '9'], () => this.#continue());
     });
   }
 

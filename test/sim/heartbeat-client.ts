@@ -24,7 +24,7 @@ const reconnectMicros = 300_000;
 const noticeMs = 1_000;
 
 /**
- * Competes for a lock with `SESSION HEARTBEAT` in database 2, sends heartbeats for a while, and
+ * Competes for a lock with `SESSION HEARTBEAT` in database 10, sends heartbeats for a while, and
  * then dies without closing its connection. Like most clients, it sends nothing while it waits for
  * a reply. It checks that the lock is neither taken from a live holder nor kept for a dead one.
  */
@@ -51,7 +51,7 @@ export class HeartbeatClient {
     scheduler.after(reconnectMicros, () => {
       if (tenure !== this.#tenure) return;
       if (!this.#connection.connect()) return this.start();
-      this.#ask(tenure, ['SELECT', '2'], () => this.#acquire(tenure));
+      this.#ask(tenure, ['SELECT', '10'], () => this.#acquire(tenure));
     });
   }
 

@@ -1,10 +1,9 @@
 import { limits } from '../../src/base/limits.ts';
-import { timing } from '../../src/base/timing.ts';
 import type { Reply } from '../../src/resp/reply.ts';
 import { Prng } from '../harness/prng.ts';
 import { median } from '../harness/statistics.ts';
 import { table } from '../harness/text-table.ts';
-import { drawProfile, type Profile } from './profile.ts';
+import { drawProfile, noClients, type Profile, reliableFrames } from './profile.ts';
 import { advance } from './run.ts';
 import type { SimNode } from './sim-node.ts';
 import { replaceTransport } from './sim-transport.ts';
@@ -71,26 +70,17 @@ export async function measureLatency(
 /** Returns a cluster without faults or clients of its own. */
 export function quietProfileOf(nodeCount: number, roundTripMs: number): Profile {
   const drawn = drawProfile(new Prng(1), { nodeCount });
-  const reliable = { lossOneIn: 0, duplicateOneIn: 0, holdBackOneIn: 0 };
   return {
     ...drawn,
+    ...noClients,
     partitionCount: 1,
     faults: [],
-    tickMs: timing.tickMs,
     clientCount: 0,
-    transactionClientCount: 0,
-    channelClientCount: 0,
-    flushClientCount: 0,
-    collectionClientCount: 0,
-    ephemeralClientCount: 0,
-    pipelineClientCount: 0,
-    batchClientCount: 0,
-    redlockClientCount: 0,
-    workerClientCount: 0,
-    lateClientCount: 0,
-    hasOverload: false,
+    hasClockTokens: false,
+    isGuarded: false,
     upgradeAtMs: 0,
-    network: { ...reliable, delayMicrosMax: 8, delayMicrosMin: roundTripMs * 500 },
+    network: { ...reliableFrames, delayMicrosMax: 8, delayMicrosMin: roundTripMs * 500 },
+    connectionLimits: {},
     disk: { onLoop: false, syncMicrosMax: 1_000 },
     drift: 0,
     longTurnOneIn: 1_000_000,

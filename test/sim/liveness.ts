@@ -14,6 +14,7 @@ const settleTicks = 600;
 const answerTicks = 200;
 /** Leases keep expiring, so a replica may lag behind the commits by this many ticks. */
 const lagTicks = 20;
+const stepTicks = 10;
 const probeTtlMs = 60_000;
 
 /**
@@ -22,7 +23,13 @@ const probeTtlMs = 60_000;
  * entries.
  */
 export async function probe(world: World, advance: (ms: number) => Promise<void>): Promise<void> {
-  await advance(settleTicks * world.profile.tickMs);
+  const { tickMs } = world.profile;
+  const waitUntil = async (isDone: () => boolean, ticksMax: number): Promise<void> => {
+    for (let left = ticksMax; left > 0 && !isDone(); left -= stepTicks) {
+      await advance(stepTicks * tickMs);
+    }
+  };
+  await waitUntil(() => hasRecovered(world), settleTicks);
   world.stopClients();
   const stoppedAtMicros = world.scheduler.nowMicros;
   const { roster, replies } = world;
@@ -43,9 +50,9 @@ export async function probe(world: World, advance: (ms: number) => Promise<void>
       });
     }
   }
-  await advance((answerTicks - lagTicks) * world.profile.tickMs);
+  await waitUntil(() => open.size === 0 && world.isQuiet, answerTicks - lagTicks);
   const due = world.groups.map(({ partition, committedIndex }) => ({ partition, committedIndex }));
-  await advance(lagTicks * world.profile.tickMs);
+  await advance(lagTicks * tickMs);
   if (open.size > 0) {
     throw new Violation('progress after faults end', `no grant of ${[...open].join(', ')}`);
   }
@@ -65,6 +72,21 @@ export async function probe(world: World, advance: (ms: number) => Promise<void>
   world.collections.finish();
   world.pipelines.finish();
   world.asyncWaits.settle(stoppedAtMicros);
+}
+
+/** Returns whether the cluster is healthy, its members are voters, and all have caught up. */
+function hasRecovered({ roster, groups, isCalm }: World): boolean {
+  if (!isCalm) return false;
+  const nodes = roster.of('joining', 'member');
+  return groups.every(({ partition, committedIndex }) => {
+    const replicas = nodes.map(({ process }) => process?.partitions?.[partition]);
+    const leader = replicas.find((replica) => replica?.ready);
+    const { voters = [], outgoing = [], learners = [] } = leader?.raft.configuration ?? {};
+    if (voters.length !== nodes.length || outgoing.length + learners.length > 0) return false;
+    return replicas.every(
+      (each) => each && voters.includes(each.raft.self) && each.appliedIndex + 5 >= committedIndex,
+    );
+  });
 }
 
 /** Checks that all membership changes are complete: exactly these nodes are voters. */

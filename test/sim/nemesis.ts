@@ -24,7 +24,7 @@ export interface NemesisOptions {
   readonly died: (nodeId: number) => void;
 }
 
-const outageMs = { least: 200, most: 20_000 };
+const outageMsMin = 200;
 const pauseMs = { least: 20, most: 8_000 };
 /** Most of these stalls end before the link breaks. */
 const stallMs = { least: 200, most: 3_000 };
@@ -182,8 +182,7 @@ export class Nemesis {
     this.#tell(`node ${node.nodeId} ${power ? 'loses power' : 'is killed'}`);
     node.crash(power);
     this.#options.died(node.nodeId);
-    const { least, most } = outageMs;
-    const ms = prng.oneIn(2) ? prng.between(least, 2_000) : prng.between(least, most);
+    const ms = prng.oneIn(2) ? prng.between(outageMsMin, 2_000) : this.#drawOutageMs();
     scheduler.after(ms * 1_000, () => node.start());
   }
 
@@ -202,7 +201,7 @@ export class Nemesis {
   #hinderDials(kind: 'one-way-link' | 'slow-dials'): void {
     const { prng, scheduler, network } = this.#options;
     const [from, to] = [this.#pickNode().nodeId, this.#pickNode().nodeId];
-    const ms = prng.between(outageMs.least, outageMs.most);
+    const ms = this.#drawOutageMs();
     this.#tell(`${kind}: ${from}>${to} for ${ms} ms`);
     if (kind === 'slow-dials') {
       network.delayDials(from, prng.below(dialMicrosMost));
@@ -247,7 +246,7 @@ export class Nemesis {
     if (this.#absurdClocks.has(nodeId)) return;
     const wallMs = prng.pick(absurdWallTimesMs);
     const jumpMs = wallMs - clock.wallMs;
-    const ms = prng.between(outageMs.least, outageMs.most);
+    const ms = this.#drawOutageMs();
     this.#tell(`the wall clock of node ${nodeId} shows ${new Date(wallMs).toJSON()} for ${ms} ms`);
     this.#absurdClocks.add(nodeId);
     clock.wallOffsetMs += jumpMs;
@@ -277,9 +276,9 @@ export class Nemesis {
   }
 
   #partition(kind: 'isolate' | 'halves' | 'one-way' | 'ring'): void {
-    const { prng, scheduler, network } = this.#options;
+    const { scheduler, network } = this.#options;
     const blocked = this.#blockedLinks(kind);
-    const ms = prng.between(outageMs.least, outageMs.most);
+    const ms = this.#drawOutageMs();
     this.#tell(`${kind}: ${blocked.map(([from, to]) => `${from}>${to}`).join(' ')} for ${ms} ms`);
     for (const [from, to] of blocked) network.block(from, to);
     scheduler.after(ms * 1_000, () => {
@@ -313,7 +312,7 @@ export class Nemesis {
   #disk(kind: 'slow-disk' | 'stuck-disk' | 'disk-error' | 'disk-full', node: SimNode): void {
     const { prng, scheduler } = this.#options;
     const { disk } = node;
-    const ms = prng.between(outageMs.least, outageMs.most / 2);
+    const ms = Math.ceil(this.#drawOutageMs() / 2);
     this.#tell(`node ${node.nodeId}: ${kind} for ${ms} ms`);
     if (kind === 'slow-disk') disk.slowMicros = prng.below(prng.pick(slowMicrosMost));
     else if (kind === 'stuck-disk') disk.stuck = true;
@@ -386,6 +385,10 @@ export class Nemesis {
         cluster.setMember({ kind: 'member', nodeId, role, address });
       });
     }
+  }
+
+  #drawOutageMs(): number {
+    return this.#options.prng.between(outageMsMin, this.#options.profile.outageMsMax);
   }
 
   #pickNode(): SimNode {

@@ -48,6 +48,8 @@ interface Link {
 /** A connection without packets is closed after this time, as in `Transport`. */
 const silenceMicros = 2_000_000;
 const reconnectMicros = { least: 50_000, most: 1_000_000 };
+/** A packet that takes longer than this, in addition to the distance, is a fault. */
+const quickMicrosMax = 30_000;
 const holdBackMicrosMax = 2_000_000;
 /** The bandwidth for replies, scaled down like the values of `BatchClient`. */
 const replyBytesPerMicro = 4;
@@ -65,6 +67,8 @@ export class Network<Frame> {
   /** By node, the additional time that each of its dials takes. */
   readonly #dialMicros = new Map<number, number>();
   #profile: NetworkProfile;
+  /** When the last frame was lost, or the last slow packet arrives. */
+  #flawedUntilMicros = -Infinity;
   lostCount = 0;
   duplicateCount = 0;
 
@@ -151,13 +155,14 @@ export class Network<Frame> {
     const { lossOneIn, duplicateOneIn, holdBackOneIn } = this.#profile;
     if (link.blocked || this.#happens(lossOneIn)) {
       this.lostCount += 1;
+      if (!link.blocked) this.#noteFlaw(0);
       return;
     }
     const copies = this.#happens(duplicateOneIn) ? 2 : 1;
     if (copies === 2) this.duplicateCount += 1;
     for (let copy = 0; copy < copies; copy += 1) {
       const late = this.#happens(holdBackOneIn) ? this.#prng.below(holdBackMicrosMax) : 0;
-      this.#scheduler.after(this.#delay() + late, () => {
+      this.#scheduler.after(this.#delay(late), () => {
         if (!link.blocked && this.#port.isUp(to)) this.#port.receiveFrame(to, from, frame);
       });
     }
@@ -168,10 +173,9 @@ export class Network<Frame> {
     return this.#link(from, to).up;
   }
 
-  /** Whether frames arrive quickly, and none is lost. */
-  get isFlawless(): boolean {
-    const { delayMicrosMax, lossOneIn, holdBackOneIn } = this.#profile;
-    return this.#links.size === 0 || (delayMicrosMax <= 30_000 && lossOneIn + holdBackOneIn === 0);
+  /** Returns whether every packet in flight since then has arrived quickly, unless it was blocked. */
+  wasFlawlessSince(sinceMicros: number): boolean {
+    return this.#flawedUntilMicros < sinceMicros;
   }
 
   /** Returns false if the nodes aren't connected, or the queue for replies is full. */
@@ -312,10 +316,16 @@ export class Network<Frame> {
     return oneIn > 0 && this.#prng.oneIn(oneIn);
   }
 
-  #delay(): number {
+  #delay(heldMicros = 0): number {
     const { delayMicrosMin: least = 50, delayMicrosMax: most } = this.#profile;
     // Most packets are fast and a few are slow, as on a real network.
-    return least + (this.#prng.oneIn(4) ? this.#prng.below(most) : this.#prng.below(most >> 3));
+    const micros = heldMicros + this.#prng.below(this.#prng.oneIn(4) ? most : most >> 3);
+    if (micros > quickMicrosMax) this.#noteFlaw(least + micros);
+    return least + micros;
+  }
+
+  #noteFlaw(micros: number): void {
+    this.#flawedUntilMicros = Math.max(this.#flawedUntilMicros, this.#scheduler.nowMicros + micros);
   }
 
   #link(from: number, to: number): Link {

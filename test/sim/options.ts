@@ -1,5 +1,5 @@
 import { parseArgs } from 'node:util';
-import type { ProfileOptions } from './profile.ts';
+import { type Focus, focuses, type ProfileOptions } from './profile.ts';
 
 export interface SimOptions {
   /** The first seed to run. */
@@ -8,18 +8,9 @@ export interface SimOptions {
   readonly seconds: number;
   /** The number of nodes; undefined to choose it at random for each seed. */
   readonly nodes: number | undefined;
-  /** See `ProfileOptions.isRedlock`. */
-  readonly redlock: boolean;
-  /** See `ProfileOptions.isCareless`. */
-  readonly careless: boolean;
-  /** See `ProfileOptions.isPartial`. */
-  readonly partial: boolean;
-  /** See `ProfileOptions.hasClockTokens`. */
-  readonly clockTokens: boolean;
-  /** See `ProfileOptions.hasLateLocks`. */
-  readonly lateLocks: boolean;
-  /** See `ProfileOptions.isMostlyAsync`. */
-  readonly asyncWaits: boolean;
+  /** See `ProfileOptions.isLong`. */
+  readonly long: boolean;
+  readonly focus: Focus | undefined;
   /** Whether `Cover` chooses the seeds, from `seed` upwards. */
   readonly cover: boolean;
   /** The number of threads that run seeds. */
@@ -37,13 +28,14 @@ export const usage = `usage: npm run sim -- [options]
   --seeds N     how many seeds to run, one after the other
   --seconds S   start no further seed after this time (60 without --seed or --seeds)
   --nodes N     the number of nodes: 1, 3 or 5 (by default each seed draws it)
+  --long        minutes of faults for each seed, instead of 12 to 30 seconds
   --redlock     almost all requests come from Redlock clients
   --careless    almost all requests come from careless lock clients, and correct look-alikes
   --partial     one disk or link at a time is sick, and no holder may lose its lock
-  --clock-tokens every seed has --tokens-above now, not only a third of those above a million
-  --late-locks  every cluster has delayed lock clients, not only a third of those above a million
+  --clock-tokens every seed has --tokens-above now
+  --late-locks  almost all requests come from a lock client whose node is delayed
   --async-waits most requests come from clients that wait with ASYNC
-  --cover       run a few short seeds from --seed on, until every kind of fault and client occurred
+  --cover       run a few seeds from --seed on, until every kind of fault and client occurred
   --jobs N      run seeds on N threads
   --keep-going  continue after a violation, and list all of them at the end
   --verbose     one line for each seed
@@ -65,6 +57,7 @@ export function parseOptions(args: readonly string[]): SimOptions {
       seeds: { type: 'string' },
       seconds: { type: 'string' },
       nodes: { type: 'string' },
+      long: { type: 'boolean', default: false },
       redlock: { type: 'boolean', default: false },
       careless: { type: 'boolean', default: false },
       partial: { type: 'boolean', default: false },
@@ -86,6 +79,8 @@ export function parseOptions(args: readonly string[]): SimOptions {
     throw new RangeError('--latency needs 3 or 5 nodes, and at least one seed');
   }
   if (values.partial && values.nodes === '1') throw new RangeError('--partial needs 3 or 5 nodes');
+  const [focus, otherFocus] = focuses.filter((name) => values[name]);
+  if (otherFocus !== undefined) throw new RangeError(`--${focus} excludes --${otherFocus}`);
   const seconds = numberOf(values.seconds, 'seconds');
   const isUnbounded = seeds === undefined && seconds === undefined;
   if (values.cover && !isUnbounded) throw new RangeError('--cover decides how many seeds run');
@@ -95,12 +90,8 @@ export function parseOptions(args: readonly string[]): SimOptions {
     seeds: seeds ?? (one ? 1 : unlimited),
     seconds: seconds ?? (seed === undefined && seeds === undefined ? 60 : unlimited),
     nodes: numberOf(values.nodes, 'nodes'),
-    redlock: values.redlock,
-    careless: values.careless,
-    partial: values.partial,
-    clockTokens: values['clock-tokens'],
-    lateLocks: values['late-locks'],
-    asyncWaits: values['async-waits'],
+    long: values.long,
+    focus,
     cover: values.cover,
     jobs: Math.max(1, numberOf(values.jobs, 'jobs') ?? 1),
     keepGoing: values['keep-going'],
@@ -110,16 +101,19 @@ export function parseOptions(args: readonly string[]): SimOptions {
   };
 }
 
-export function profileOptionsOf(options: SimOptions): ProfileOptions {
-  return {
-    nodeCount: options.nodes,
-    isRedlock: options.redlock,
-    isCareless: options.careless,
-    isPartial: options.partial,
-    hasClockTokens: options.clockTokens,
-    hasLateLocks: options.lateLocks,
-    isMostlyAsync: options.asyncWaits,
-  };
+export function profileOptionsOf({ nodes, long, focus }: SimOptions): ProfileOptions {
+  return { nodeCount: nodes, isLong: long, focus };
+}
+
+/** Returns the command that runs one seed of a search again. */
+export function commandOf(seed: number, { nodes, long, focus }: SimOptions): string {
+  const flags = [
+    `--seed ${seed}`,
+    nodes && `--nodes ${nodes}`,
+    long && '--long',
+    focus && `--${focus}`,
+  ];
+  return `npm run sim -- ${flags.filter(Boolean).join(' ')}`;
 }
 
 function numberOf(text: string | undefined, name: string): number | undefined {

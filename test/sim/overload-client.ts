@@ -15,7 +15,7 @@ const overloadMs = 2_500;
 const grantMsMax = 300;
 /** Less than the time to live plus `timing.expiryDelayMsMax`, on the fastest clock. */
 const waitMsMax = 4_400;
-const thinkMicrosMax = 15_000_000;
+const thinkMicrosMax = 8_000_000;
 
 /**
  * Acquires a lock, overloads any node for longer than the lease lasts, and sends an extension at

@@ -36,31 +36,17 @@ export type FaultKind =
   | (typeof faultKinds | typeof changeKinds | typeof clockFaultKinds)[number]
   | 'rollback';
 
-/** The parameters of one run, drawn from its seed. */
-export interface Profile {
-  readonly nodeCount: number;
-  /** The number of partitions, excluding partition 0. */
-  readonly partitionCount: number;
-  readonly faults: readonly FaultKind[];
-  /** Whether `SickParts` injects its faults. */
-  readonly hasSickParts?: boolean;
-  /** Whether the nodes have `--tokens-above now`. */
-  readonly hasClockTokens?: boolean;
-  /** The `--preferred-leaders` of each node. */
-  readonly preferredLeaders?: readonly string[];
-  /** Whether an `OverloadClient` may run. */
-  readonly hasOverload?: boolean;
-  /** The average time between two faults. */
-  readonly faultEveryMs: number;
-  readonly safetyMs: number;
-  /** The length of a tick, the unit of election timeouts and heartbeat intervals. */
-  readonly tickMs: number;
-  readonly clientCount: number;
+/** The clients of a run, in addition to those that `Profile.clientCount` counts. */
+export interface Clients {
   /** The number of clients that run transactions, and of those that publish and subscribe. */
   readonly transactionClientCount: number;
   readonly channelClientCount: number;
   /** The number of clients that fill and flush their own database. */
   readonly flushClientCount: number;
+  /** The number of clients that compete for a lock with `SESSION HEARTBEAT`. */
+  readonly heartbeatClientCount: number;
+  /** The number of clients that overload a node while their extension waits. */
+  readonly overloadClientCount: number;
   /** The number of clients that use hashes, sorted sets and lists. */
   readonly collectionClientCount: number;
   /** The number of clients that use ephemeral locks. */
@@ -71,22 +57,48 @@ export interface Profile {
   readonly batchClientCount: number;
   /** The number of clients with unique owners, such as Redlock libraries with a list of nodes. */
   readonly redlockClientCount: number;
+  /** The number of trios of a `TwoPortsClient` and the clients of `list-clients.ts`: 0 or 1. */
+  readonly listClientCount: number;
   /** The number of clients that time out while a node delays their writes. */
-  readonly lateClientCount?: number;
-  /** Whether a client acquires and releases locks while its node is delayed. */
-  readonly hasLateLocks?: boolean;
-  /** Whether two clients wait with `ASYNC`. */
-  readonly hasAsyncWaits?: boolean;
+  readonly lateClientCount: number;
+  /** The number of clients that acquire and release locks while their node is delayed: 0 or 1. */
+  readonly lateLockClientCount: number;
+  /** The number of clients that wait with `ASYNC`. */
+  readonly asyncClientCount: number;
   /** The number of clients that release locks with a plain DEL. Three correct ones join them. */
-  readonly workerClientCount?: number;
+  readonly workerClientCount: number;
+  /** The number of clients that log in and reconnect while the users change. */
+  readonly loginClientCount: number;
+}
+
+/** The parameters of one run, drawn from its seed. */
+export interface Profile extends Clients {
+  readonly nodeCount: number;
+  /** The number of partitions, excluding partition 0. */
+  readonly partitionCount: number;
+  readonly faults: readonly FaultKind[];
+  /** Whether `SickParts` injects its faults. */
+  readonly hasSickParts?: boolean;
+  /** Whether the nodes have `--tokens-above now`. */
+  readonly hasClockTokens: boolean;
+  /** The `--preferred-leaders` of each node. */
+  readonly preferredLeaders?: readonly string[];
+  /** The average time between two faults. */
+  readonly faultEveryMs: number;
+  /** The longest time that a crashed node, a broken link or a wrong clock stays so. */
+  readonly outageMsMax: number;
+  /** The length of the phase with faults. */
+  readonly safetyMs: number;
+  /** The length of a tick, the unit of election timeouts and heartbeat intervals. */
+  readonly tickMs: number;
+  /** The number of clients that acquire, extend, release and read plain locks. */
+  readonly clientCount: number;
   /** Whether two workers of each kind have the same host, and the same name if any. */
-  readonly hasTwins?: boolean;
-  /** Whether `guard-locks` covers the locks of these workers, and those of the correct clients. */
-  readonly isGuarded?: boolean;
+  readonly hasTwins: boolean;
+  /** Whether `guard-locks` covers the locks of the workers, and those of the correct clients. */
+  readonly isGuarded: boolean;
   /** The nodes announce the oldest protocol until this time, as before a rolling upgrade. */
   readonly upgradeAtMs: number;
-  /** Whether a `TwoPortsClient` and the clients of `list-clients.ts` run. */
-  readonly hasTwoPorts?: boolean;
   readonly keyCount: number;
   /** The longest time that a client waits between a reply and its next command. */
   readonly thinkMs: number;
@@ -146,148 +158,82 @@ export interface Knobs {
   readonly peerLargeReplyQueueBytesMax: number;
   readonly peerReplyQueueBytesMax: number;
   readonly lockHistoryBytesMax: number;
-  readonly packedElementCountMax?: number;
-  readonly votesMsMin?: number;
-  readonly comparisonMs?: number;
+  readonly recentWriteCount: number;
+  readonly packedElementCountMax: number;
+  readonly votesMsMin: number;
+  readonly comparisonMs: number;
 }
+
+/** The kinds of runs that concentrate on one subject. Each is also a flag of `npm run sim`. */
+export const focuses = [
+  'redlock',
+  'careless',
+  'partial',
+  'clock-tokens',
+  'late-locks',
+  'async-waits',
+] as const;
+
+export type Focus = (typeof focuses)[number];
+
+/** Fields that replace those which the seed draws. */
+export type ProfileFields = Partial<Omit<Profile, 'knobs'>> & { readonly knobs?: Partial<Knobs> };
 
 export interface ProfileOptions {
   readonly nodeCount: number | undefined;
-  /** Whether almost all requests come from Redlock clients, which then hardly pause. */
-  readonly isRedlock?: boolean;
-  /** Whether almost all requests come from the programs in `programs.ts`. */
-  readonly isCareless?: boolean;
-  /** Whether the only faults are those of `SickParts`. */
-  readonly isPartial?: boolean;
-  /** Whether the nodes have `--tokens-above now`, whatever the seed. */
-  readonly hasClockTokens?: boolean;
-  /** Adds pauses and `LateLockClient`, except to a single node and with `isPartial`. */
-  readonly hasLateLocks?: boolean;
-  /** Adds `AsyncWaitClient` to the other clients. */
-  readonly hasAsyncWaits?: boolean;
-  /** Whether the only clients are `AsyncWaitClient` and `SimClient`, which then hardly pause. */
-  readonly isMostlyAsync?: boolean;
+  /** Whether the faults last for minutes instead of seconds, with longer pauses between them. */
+  readonly isLong?: boolean | undefined;
+  readonly focus?: Focus | undefined;
+  readonly fields?: ProfileFields | undefined;
 }
 
+/** A run has each kind of client with the same probability, whatever its other kinds are. */
+const clientsOneIn = 4;
+
+/** The number of clients of each kind, in a run that has the kind. */
+const clientCounts: Clients = {
+  transactionClientCount: 2,
+  channelClientCount: 2,
+  flushClientCount: 2,
+  heartbeatClientCount: 2,
+  overloadClientCount: 1,
+  collectionClientCount: 2,
+  ephemeralClientCount: 3,
+  pipelineClientCount: 2,
+  batchClientCount: 1,
+  redlockClientCount: 3,
+  listClientCount: 1,
+  lateClientCount: 2,
+  lateLockClientCount: 1,
+  asyncClientCount: 2,
+  workerClientCount: 3,
+  loginClientCount: 3,
+};
+
+// The cast is safe: these are the keys of an object of this type.
+export const clientKinds = Object.keys(clientCounts) as readonly (keyof Clients)[];
+
+export const noClients = mapClients(() => 0);
+
+/** A network that neither loses, repeats nor holds back frames. */
+export const reliableFrames = { lossOneIn: 0, duplicateOneIn: 0, holdBackOneIn: 0 };
+
 /** Limits of a connection that the short pipelines and replies of simulated clients reach. */
-const smallBuffers = { outputPauseBytes: 2_048, readAheadBytesMax: 64, heldReplyCountMax: 48 };
+export const smallBuffers = {
+  outputPauseBytes: 2_048,
+  readAheadBytesMax: 64,
+  heldReplyCountMax: 48,
+};
 
 /** The maximum deviation of a clock's rate from 1. */
 const driftMax = 0.08;
 
-/** Lower seeds keep their runs, because tests and the tables of mutants name them. */
-const firstHighSeed = 1_000_000;
-
-/** Returns whether a seed runs with `--tokens-above now` even without `--clock-tokens`. */
-export function isClockSeed(seed: number): boolean {
-  return seed >= firstHighSeed && seed % 3 === 0;
-}
-
-/** Returns whether a seed has `LateLockClient` even without `--late-locks`. */
-export function isLateLockSeed(seed: number): boolean {
-  return seed >= firstHighSeed && seed % 3 === 1;
-}
-
-/** Returns whether a seed adds `AsyncWaitClient` to its other clients. */
-export function isAsyncWaitSeed(seed: number): boolean {
-  return seed >= firstHighSeed && seed % 3 === 2;
-}
-
-/**
- * Returns how often the replicas compare their state; 0 for never. Short intervals meet more of the
- * faults.
- */
-export function comparisonMsOf(seed: number): number {
-  if (seed < firstHighSeed) return 0;
-  return seed % 2 === 0 ? 10_000 : 1_000;
-}
-
 export function drawProfile(prng: Prng, options: ProfileOptions): Profile {
-  const base = drawWithoutClock(prng, options);
-  const plain = options.hasAsyncWaits ? { ...base, hasAsyncWaits: true } : base;
-  const drawn = options.hasLateLocks ? withLateLocks(plain) : plain;
-  if (!options.hasClockTokens) return drawn;
-  const faults = drawn.hasSickParts ? [] : [...new Set([...drawn.faults, ...clockFaultKinds])];
-  return { ...drawn, faults, hasClockTokens: true };
-}
-
-function drawWithoutClock(prng: Prng, options: ProfileOptions): Profile {
-  const nodeCount =
-    options.nodeCount ?? prng.pick([options.isRedlock || options.isPartial ? 5 : 1, 3, 3, 3, 5]);
-  const faults: FaultKind[] = faultKinds.filter((kind) => prng.oneIn(2) && fits(kind, nodeCount));
-  // Both cost a node its data.
-  if (faults.includes('bit-flip')) faults.push('rollback');
-  const thinkMs = prng.pick([400, 2_000, 5_000, 20_000]);
-  const drawn: Profile = {
-    nodeCount,
-    partitionCount: prng.pick([1, 1, 2, 3]),
-    faults,
-    faultEveryMs: prng.pick([2_000, 5_000, 15_000, 60_000]),
-    safetyMs: prng.pick([120_000, 300_000, 600_000]) * (thinkMs >= 5_000 ? 4 : 1),
-    tickMs: timing.tickMs * prng.pick([1, 2, 2, 4]),
-    clientCount: prng.between(2, 6),
-    transactionClientCount: 0,
-    channelClientCount: 0,
-    flushClientCount: 0,
-    collectionClientCount: 0,
-    ephemeralClientCount: 0,
-    pipelineClientCount: 0,
-    batchClientCount: 0,
-    redlockClientCount: 0,
-    upgradeAtMs: 0,
-    keyCount: prng.between(1, 8),
-    thinkMs,
-    ttlMsMax: prng.pick([300, 2_000, 15_000, 600_000]),
-    network: drawNetwork(prng),
-    encodesMessages: prng.oneIn(8),
-    disk: {
-      onLoop: nodeCount === 1 && prng.oneIn(2),
-      syncMicrosMax: prng.pick([300, 2_000, 20_000]),
-    },
-    drift: faults.includes('drift') ? prng.between(1, 8) * (driftMax / 8) : 0,
-    leaseGuardPercent: prng.pick([0, 1, 1]),
-    longTurnOneIn: prng.pick([2, 5, 20]),
-    knobs: drawKnobs(prng),
-    connectionLimits: {},
-  };
-  const changes = changeKinds.filter((kind) => prng.oneIn(2) && fits(kind, nodeCount));
-  if (options.isPartial) return withSickParts(drawn);
-  if (options.isCareless) return withWorkers({ ...drawn, faults: [...faults, ...changes] }, prng);
-  if (options.isMostlyAsync) {
-    const clients = { hasAsyncWaits: true, thinkMs: 400, safetyMs: 120_000 };
-    const connectionLimits = prng.pick([{}, smallBuffers, smallBuffers]);
-    return { ...drawn, ...clients, connectionLimits, faults: [...faults, ...changes] };
-  }
-  if (options.isRedlock) {
-    const knobs = { ...drawn.knobs, votesMsMin: 1_000 };
-    const clients = { clientCount: 1, redlockClientCount: 3, thinkMs: 400, ttlMsMax: 300 };
-    const run = { faults: [...faults, ...changes], safetyMs: 600_000, hasTwoPorts: nodeCount >= 3 };
-    return { ...drawn, ...clients, knobs, ...run };
-  }
-  return {
-    ...drawn,
-    knobs: {
-      ...drawn.knobs,
-      packedElementCountMax: [0, 1, 8][drawn.clientCount % 3] ?? 0,
-      votesMsMin: drawn.clientCount % 2 === 0 ? 1_000 : 30_000,
-    },
-    faults: [...faults, ...changes],
-    transactionClientCount: prng.pick([0, 0, 0, 1, 2]),
-    channelClientCount: prng.pick([0, 0, 0, 1, 2]),
-    flushClientCount: prng.pick([0, 0, 1, 2]),
-    collectionClientCount: prng.pick([0, 0, 1, 2, 3]),
-    // Not drawn, so that the runs without these clients stay as they were.
-    ephemeralClientCount: drawn.clientCount === 2 ? 3 : 0,
-    redlockClientCount: nodeCount > 1 && drawn.keyCount % 3 === 1 ? 3 : 0,
-    pipelineClientCount: prng.pick([0, 1, 2, 3]),
-    upgradeAtMs: nodeCount > 1 && prng.oneIn(5) ? prng.below(drawn.safetyMs) : 0,
-    batchClientCount: prng.pick([0, 1]),
-    hasOverload: drawn.keyCount % 4 === 2,
-    workerClientCount: [3, 6, 8].includes(drawn.keyCount) ? 3 : 0,
-    isGuarded: drawn.keyCount > 5,
-    lateClientCount: nodeCount > 1 && drawn.keyCount % 3 === 2 ? 2 : 0,
-    connectionLimits: prng.pick([{}, smallBuffers]),
-  };
+  const { focus, fields } = options;
+  const drawn = drawGeneral(prng, options);
+  const focused = { ...drawn, ...(focus && fieldsOf(focus, drawn)) };
+  const knobs = { ...drawn.knobs, ...focused.knobs, ...fields?.knobs };
+  return reconcile({ ...focused, ...fields, knobs });
 }
 
 /** A cluster that is being upgraded lacks the port, so its lists rely on `--unique-owners`. */
@@ -295,43 +241,132 @@ export function hasRedlockPort({ upgradeAtMs }: Pick<Profile, 'upgradeAtMs'>): b
   return upgradeAtMs === 0;
 }
 
-function withLateLocks(drawn: Profile): Profile {
-  if (drawn.nodeCount === 1 || drawn.hasSickParts) return drawn;
+function drawGeneral(prng: Prng, { focus, isLong, ...options }: ProfileOptions): Profile {
+  const needsPeers = focus === 'redlock' || focus === 'partial' || focus === 'late-locks';
+  const nodeCount = options.nodeCount ?? prng.pick([needsPeers ? 5 : 1, 3, 3, 3, 5]);
+  const pace = isLong ? drawLongPace(prng) : drawShortPace(prng);
+  // A short run has time for only a few faults, so some runs repeat a few kinds.
+  const faultsOneIn = isLong ? 2 : prng.pick([2, 4, 6]);
+  const faults: FaultKind[] = [...faultKinds, ...changeKinds].filter(() => prng.oneIn(faultsOneIn));
+  // Both cost a node its data.
+  if (faults.includes('bit-flip')) faults.push('rollback');
   return {
-    ...drawn,
-    faults: [...new Set([...drawn.faults, 'pause' as const])],
-    hasLateLocks: true,
+    ...pace,
+    ...mapClients((count) => (prng.oneIn(clientsOneIn) ? count : 0)),
+    nodeCount,
+    partitionCount: prng.pick([1, 1, 2, 3]),
+    faults,
+    hasClockTokens: prng.oneIn(4),
+    clientCount: prng.between(2, 4),
+    hasTwins: prng.oneIn(3),
+    isGuarded: prng.oneIn(2),
+    upgradeAtMs: nodeCount > 1 && prng.oneIn(5) ? prng.below(pace.safetyMs) : 0,
+    keyCount: prng.between(1, 8),
+    ttlMsMax: prng.pick([300, 2_000, 15_000, 600_000]),
+    network: drawNetwork(prng),
+    encodesMessages: prng.oneIn(8),
+    disk: {
+      onLoop: nodeCount === 1 && prng.oneIn(2),
+      syncMicrosMax: prng.pick([300, 2_000, 20_000]),
+    },
+    drift: prng.between(1, 8) * (driftMax / 8),
+    leaseGuardPercent: prng.pick([0, 1, 1]),
+    longTurnOneIn: prng.pick([2, 5, 20]),
+    knobs: drawKnobs(prng),
+    connectionLimits: prng.pick([{}, smallBuffers]),
   };
 }
 
-function withWorkers(drawn: Profile, prng: Prng): Profile {
-  const clients = { clientCount: 1, workerClientCount: 4, thinkMs: 400, safetyMs: 150_000 };
-  const knobs = { ...drawn.knobs, stepsPerClockRead: 10_000 };
-  return { ...drawn, ...clients, knobs, isGuarded: prng.oneIn(2), hasTwins: prng.oneIn(3) };
-}
+type Pace = Pick<Profile, 'safetyMs' | 'faultEveryMs' | 'outageMsMax' | 'tickMs' | 'thinkMs'>;
 
-/** Apart from the sick part, everything is healthy, and the timers are those of production. */
-function withSickParts(drawn: Profile): Profile {
-  const network = { delayMicrosMax: 3_000, lossOneIn: 0, duplicateOneIn: 0, holdBackOneIn: 0 };
-  const knobs = { ...drawn.knobs, expirationsPerTurnMax: 1_000, appendsInFlightMax: 64 };
+function drawShortPace(prng: Prng): Pace {
   return {
-    ...drawn,
-    faults: [],
-    hasSickParts: true,
-    safetyMs: 400_000,
+    safetyMs: prng.pick([12_000, 20_000, 30_000]),
+    faultEveryMs: prng.pick([500, 1_000, 2_000, 5_000]),
+    outageMsMax: prng.pick([1_500, 3_000, 8_000]),
     tickMs: timing.tickMs,
-    drift: 0,
-    network,
-    knobs: { ...knobs, appendBytesMax: 1024 * 1024 },
+    thinkMs: prng.pick([150, 400, 1_000]),
   };
 }
 
+function drawLongPace(prng: Prng): Pace {
+  const thinkMs = prng.pick([400, 2_000, 5_000, 20_000]);
+  return {
+    safetyMs: prng.pick([120_000, 300_000, 600_000]) * (thinkMs >= 5_000 ? 4 : 1),
+    faultEveryMs: prng.pick([2_000, 5_000, 15_000, 60_000]),
+    outageMsMax: 20_000,
+    // A longer tick widens the races that last until the next tick.
+    tickMs: timing.tickMs * prng.pick([1, 1, 1, 2, 4]),
+    thinkMs,
+  };
+}
+
+function fieldsOf(focus: Focus, drawn: Profile): ProfileFields {
+  const alone = { ...noClients, clientCount: 1, thinkMs: Math.min(drawn.thinkMs, 400) };
+  switch (focus) {
+    case 'redlock': {
+      const clients = { redlockClientCount: 3, listClientCount: 1, ttlMsMax: 300 };
+      return { ...alone, ...clients, upgradeAtMs: 0, knobs: { votesMsMin: 1_000 } };
+    }
+    case 'careless':
+      return { ...alone, workerClientCount: 4, knobs: { stepsPerClockRead: 10_000 } };
+    case 'async-waits':
+      return { ...alone, clientCount: drawn.clientCount, asyncClientCount: 2 };
+    case 'late-locks':
+      return { ...alone, lateLockClientCount: 1 };
+    case 'clock-tokens':
+      return { hasClockTokens: true };
+    case 'partial':
+      // Apart from the sick part, everything is healthy, and the timers are those of production.
+      return {
+        ...noClients,
+        faults: [],
+        hasSickParts: true,
+        hasClockTokens: false,
+        upgradeAtMs: 0,
+        safetyMs: 400_000,
+        tickMs: timing.tickMs,
+        thinkMs: 5 * drawn.thinkMs,
+        network: { delayMicrosMax: 3_000, ...reliableFrames },
+        connectionLimits: {},
+        knobs: { expirationsPerTurnMax: 1_000, appendsInFlightMax: 64, appendBytesMax: 2 ** 20 },
+      };
+  }
+}
+
+/** Adds the faults that the clients need, and removes everything that the cluster can't have. */
+function reconcile(profile: Profile): Profile {
+  const { nodeCount, lateClientCount, lateLockClientCount } = profile;
+  const isCluster = nodeCount > 1;
+  const faults = new Set(profile.faults);
+  if (isCluster && lateClientCount + lateLockClientCount > 0) faults.add('pause');
+  for (const kind of profile.hasClockTokens ? clockFaultKinds : []) faults.add(kind);
+  // A single node has no Redlock list, and never drops a late command.
+  const single = { redlockClientCount: 0, lateClientCount: 0, lateLockClientCount: 0 };
+  return {
+    ...profile,
+    ...(isCluster ? {} : single),
+    listClientCount: isCluster && hasRedlockPort(profile) ? profile.listClientCount : 0,
+    faults: [...faults].filter((kind) => fits(kind, nodeCount)),
+    drift: faults.has('drift') ? profile.drift : 0,
+  };
+}
+
+function mapClients(countOf: (count: number) => number): Clients {
+  const entries = clientKinds.map((kind) => [kind, countOf(clientCounts[kind])]);
+  // The cast is safe: the entries have all keys of this type.
+  return Object.fromEntries(entries) as Record<keyof Clients, number>;
+}
+
+/** Some invariants hold only while the network is flawless, so most networks are. */
 function drawNetwork(prng: Prng): NetworkProfile {
+  if (prng.below(5) < 3)
+    return { delayMicrosMax: prng.pick([300, 3_000, 30_000]), ...reliableFrames };
   return {
     delayMicrosMax: prng.pick([300, 3_000, 30_000, 150_000]),
-    lossOneIn: prng.pick([0, 0, 300, 30, 8]),
-    duplicateOneIn: prng.pick([0, 0, 100, 10]),
-    holdBackOneIn: prng.pick([0, 0, 100, 10]),
+    lossOneIn: prng.pick([0, 300, 30, 8]),
+    duplicateOneIn: prng.pick([0, 100, 10]),
+    holdBackOneIn: prng.pick([0, 100, 10]),
   };
 }
 
@@ -358,8 +393,13 @@ function drawKnobs(prng: Prng): Knobs {
     largeBytesInFlightMax: prng.pick([4_000, 40_000]),
     peerLargeReplyQueueBytesMax: 12_000,
     peerReplyQueueBytesMax: 100_000,
-    // Every start of a node allocates a history, and a run has hundreds of starts.
+    // Every start of a node allocates these two, and a run has hundreds of starts.
     lockHistoryBytesMax: 256 * 1024,
+    recentWriteCount: 8_192,
+    packedElementCountMax: prng.pick([0, 1, 8]),
+    votesMsMin: prng.pick([1_000, 30_000]),
+    // Short intervals meet more of the faults.
+    comparisonMs: prng.pick([1_000, 10_000]),
   };
 }
 
@@ -375,6 +415,7 @@ function fits(kind: FaultKind, nodeCount: number): boolean {
     case 'transfer':
       return nodeCount > 1;
     case 'bit-flip':
+    case 'rollback':
     case 'demote':
     case 'add':
     case 'remove':

@@ -1,4 +1,4 @@
-import { profileOptionsOf, type SimOptions } from './options.ts';
+import { commandOf, profileOptionsOf, type SimOptions } from './options.ts';
 import { type RunCounts, type RunResult, runSeed } from './run.ts';
 
 /** The maximum number of trace lines in a failure report. */
@@ -35,14 +35,7 @@ export async function reportFailure(
   }
   for (const line of lines.slice(-tracedLines)) print(line);
   print(`\nseed ${seed} fails: ${violation?.message ?? 'nothing'}`);
-  const nodes = options.nodes === undefined ? '' : ` --nodes ${options.nodes}`;
-  const kind = (['redlock', 'careless', 'partial'] as const)
-    .map((name) => (options[name] ? ` --${name}` : ''))
-    .join('');
-  const clock = options.clockTokens ? ' --clock-tokens' : '';
-  const late = options.lateLocks ? ' --late-locks' : '';
-  const waits = options.asyncWaits ? ' --async-waits' : '';
-  print(`repeat with: npm run sim -- --seed ${seed}${nodes}${kind}${clock}${late}${waits} --trace`);
+  print(`repeat with: ${commandOf(seed, options)} --trace`);
 }
 
 /** Adds up the results of all seeds. */

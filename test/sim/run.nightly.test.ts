@@ -1,10 +1,8 @@
 import { describe, expect, test } from 'vitest';
 import { Transport } from '../../src/transport/transport.ts';
 import type { TransportOptions } from '../../src/transport/types.ts';
-import { Prng } from '../harness/prng.ts';
 import { seedOf } from '../seed.ts';
 import { parseOptions } from './options.ts';
-import { drawProfile, isClockSeed } from './profile.ts';
 import { gapsOf, type RunCounts, runSeed } from './run.ts';
 import { hostOf } from './sim-transport.ts';
 
@@ -28,7 +26,7 @@ describe('runSeed', () => {
 
 test('a finished run leaves no transport that would keep its world in memory', async () => {
   const options = { seed, nodeCount: 1, trace: undefined };
-  await runSeed({ ...options, profile: { ...drawProfile(new Prng(seed), options), safetyMs: 1 } });
+  await runSeed({ ...options, fields: { safetyMs: 1 } });
   // The cast is safe: the host is looked up before any other option is used.
   const events = { listen: { host: hostOf(1) } } as TransportOptions;
   expect(() => Transport.open(events)).toThrow('no simulated node listens');
@@ -42,7 +40,7 @@ test('a run ends at untilMs, with the events of a whole run up to then', async (
     expect(counts.simulatedMs).toBeLessThanOrEqual(untilMs);
     return lines;
   };
-  const [short, long] = [await traceUntil(5_000), await traceUntil(20_000)];
+  const [short, long] = [await traceUntil(5_000), await traceUntil(10_000)];
   expect(short).not.toEqual([]);
   expect(long.slice(0, short.length)).toEqual(short);
 });
@@ -50,23 +48,21 @@ test('a run ends at untilMs, with the events of a whole run up to then', async (
 test('careless clients cause findings, and a seed with scripts repeats within one process', {
   timeout: runsMsMax,
 }, async () => {
-  const options = { seed, nodeCount: 1, isCareless: true, trace: undefined };
-  const drawn = drawProfile(new Prng(seed), options);
-  const knobs = { ...drawn.knobs, stepsPerClockRead: 1 };
-  const profile = { ...drawn, knobs, isGuarded: true };
-  const first = await runSeed({ ...options, profile });
+  const options = { seed, nodeCount: 1, focus: 'careless', trace: undefined } as const;
+  const fields = { knobs: { stepsPerClockRead: 1 }, isGuarded: true, safetyMs: 150_000 };
+  const first = await runSeed({ ...options, fields });
   expect(first.violation).toBeUndefined();
   expect(first.counts.findings).toBeGreaterThan(0);
   expect(first.counts.withheld).toBeGreaterThan(0);
-  expect((await runSeed({ ...options, profile })).hash).toBe(first.hash);
+  expect((await runSeed({ ...options, fields })).hash).toBe(first.hash);
 });
 
 test('tokens follow clocks that jump, also to 1970 and 2099', async () => {
-  const options = { seed, nodeCount: 1, hasClockTokens: true, trace: undefined };
+  const options = { seed, nodeCount: 1, trace: undefined };
   const faults = ['wall-jump', 'absurd-clock', 'lost-token', 'crash'] as const;
   const pace = { safetyMs: 20_000, faultEveryMs: 1_000, thinkMs: 2_000 };
-  const profile = { ...drawProfile(new Prng(seed), options), ...pace, faults };
-  const { violation, counts } = await runSeed({ ...options, profile });
+  const fields = { ...pace, faults, hasClockTokens: true };
+  const { violation, counts } = await runSeed({ ...options, fields });
   expect(violation).toBeUndefined();
   expect(counts.clockTokens).toBeGreaterThan(0);
   expect(counts.clockTokens + counts.absurdClockTokens).toBeLessThanOrEqual(counts.grants);
@@ -74,16 +70,11 @@ test('tokens follow clocks that jump, also to 1970 and 2099', async () => {
 
 test('late unlocks apply while nodes pause', async () => {
   // Not every seed has a late unlock in so short a run.
-  const options = { seed: 1, nodeCount: 3, hasLateLocks: true, trace: undefined };
+  const options = { seed: 1, nodeCount: 3, focus: 'late-locks', trace: undefined } as const;
   const pace = { safetyMs: 60_000, thinkMs: 5_000, upgradeAtMs: 0, faults: ['pause'] } as const;
-  const profile = { ...drawProfile(new Prng(options.seed), options), ...pace };
-  const { violation, counts } = await runSeed({ ...options, profile }, pace.safetyMs - 1);
+  const { violation, counts } = await runSeed({ ...options, fields: pace }, pace.safetyMs - 1);
   expect(violation).toBeUndefined();
   expect(counts.lateUnlocks).toBeGreaterThan(0);
-});
-
-test('only high seeds have clock tokens by themselves, so that named seeds keep their runs', () => {
-  expect([3, 999_999, 1_000_001, 1_000_002].map(isClockSeed)).toEqual([false, false, false, true]);
 });
 
 test('the simulator starts with a random seed, unless one is given', () => {

@@ -147,6 +147,12 @@ export class SimSocket implements Socket {
     return request;
   }
 
+  /** Whether the client still expects a reply. */
+  get isWaiting(): boolean {
+    if (this.#isClosedByClient || this.#isClosedByNode) return false;
+    return this.#process !== undefined && this.#unanswered.length + this.#output.length > 0;
+  }
+
   /** Delays the next bytes. */
   delaySending(micros: number): void {
     if (micros === 0) return;

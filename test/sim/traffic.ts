@@ -71,8 +71,8 @@ export interface TrafficOptions {
 const names = [0, 1];
 /** These clients pause longer by this factor, because a transaction consists of many requests. */
 const patience = 3;
-const batchThinkMs = 20_000;
-export const asyncWaitClientCount = 2;
+/** A batch has hundreds of requests. */
+const batchPatience = 10;
 const slots = names.map((at) => ['a', 'b', 'c'].map((key) => `{many:${at}}.${key}`));
 const channels = names.map((at) => `news:${at}`);
 
@@ -116,7 +116,8 @@ export function otherClients(options: TrafficOptions): readonly OtherClient[] {
     clients.push(new PipelineClient({ ...connection(clients.length), ...own }));
   }
   for (let at = 0; at < profile.batchClientCount; at += 1) {
-    const own = { book: options.book, counts: options.counts, thinkMs: batchThinkMs };
+    const thinkMs = batchPatience * profile.thinkMs;
+    const own = { book: options.book, counts: options.counts, thinkMs };
     clients.push(new BatchClient({ ...connection(clients.length), ...own }));
   }
   for (let at = 0; at < profile.redlockClientCount; at += 1) {
@@ -130,12 +131,10 @@ export function otherClients(options: TrafficOptions): readonly OtherClient[] {
     };
     clients.push(new RedlockClient({ ...connection(clients.length), ...own }));
   }
-  // They run where several clients use SESSION anyway, so that all other runs stay as they were.
-  for (let at = 0; flushClientCount > 1 && at < flushClientCount; at += 1) {
+  for (let at = 0; at < profile.heartbeatClientCount; at += 1) {
     clients.push(new HeartbeatClient({ ...connection(clients.length), drift: profile.drift }));
   }
-  // An overload would delay the last request of a `HeartbeatClient`, and so its silence.
-  if (profile.hasOverload && flushClientCount <= 1) {
+  for (let at = 0; at < profile.overloadClientCount; at += 1) {
     const own = { overload: options.overload, profile };
     clients.push(new OverloadClient({ ...connection(clients.length), ...own }));
   }
@@ -146,15 +145,16 @@ export function otherClients(options: TrafficOptions): readonly OtherClient[] {
     );
   }
   const late = { checker: options.late, delay: options.delay };
-  for (let at = 0; at < (profile.lateClientCount ?? 0); at += 1) {
+  for (let at = 0; at < profile.lateClientCount; at += 1) {
     clients.push(new LateClient({ ...connection(clients.length), ...late }));
   }
-  if (profile.hasLateLocks)
+  for (let at = 0; at < profile.lateLockClientCount; at += 1) {
     clients.push(new LateLockClient({ ...connection(clients.length), ...late }));
-  for (const List of profile.hasTwoPorts ? listClients : []) {
+  }
+  for (const List of profile.listClientCount > 0 ? listClients : []) {
     clients.push(new List({ ...connection(clients.length), nodeCount: profile.nodeCount }));
   }
-  for (let at = 0; profile.hasAsyncWaits && at < asyncWaitClientCount; at += 1) {
+  for (let at = 0; at < profile.asyncClientCount; at += 1) {
     const own = { ...options, checker: options.asyncWaits };
     clients.push(new AsyncWaitClient({ ...own, ...connection(clients.length) }));
   }
@@ -167,7 +167,7 @@ type Worker = Pick<WorkerClientOptions, 'programs' | 'host' | 'runnerHost' | 'po
 
 /** Returns the careless workers, and three that share two or all of the correct programs. */
 function workersOf(profile: Profile, prng: Prng): readonly Worker[] {
-  const { workerClientCount = 0, hasTwins = false } = profile;
+  const { workerClientCount, hasTwins } = profile;
   if (workerClientCount === 0) return [];
   const hasNames = prng.oneIn(2);
   const poolSize = prng.between(1, 2);

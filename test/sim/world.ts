@@ -30,15 +30,7 @@ import { Nemesis } from './nemesis.ts';
 import { Network, type NetworkPort } from './network.ts';
 import { Operator } from './operator.ts';
 import { PipelineChecker } from './pipeline-checker.ts';
-import {
-  comparisonMsOf,
-  drawProfile,
-  isAsyncWaitSeed,
-  isClockSeed,
-  isLateLockSeed,
-  type Profile,
-  type ProfileOptions,
-} from './profile.ts';
+import { drawProfile, type Profile, type ProfileOptions } from './profile.ts';
 import { QueueChecker } from './queue-checker.ts';
 import { inFlightMax } from './redlock-client.ts';
 import { ReplyChecker } from './reply-checker.ts';
@@ -53,10 +45,10 @@ import {
   sharedKey,
 } from './sim-client.ts';
 import { foundersOf, type NodeObserver, SimNode } from './sim-node.ts';
-import { type SentRequest, SimSocket } from './sim-socket.ts';
+import { type SentRequest, SimSocket, type SimSocketOptions } from './sim-socket.ts';
 import { StateTrace } from './state-trace.ts';
 import { TokenChecker } from './token-checker.ts';
-import { asyncWaitClientCount, type OtherClient, otherClients } from './traffic.ts';
+import { type OtherClient, otherClients } from './traffic.ts';
 import { TransactionChecker } from './transaction-checker.ts';
 import { TrustBook } from './trust-book.ts';
 import { check } from './violation.ts';
@@ -142,6 +134,7 @@ export class World {
   readonly #trust: TrustBook;
   readonly #clients: readonly SimClient[];
   readonly #others: readonly OtherClient[];
+  readonly #sockets: SimSocket[] = [];
   readonly #touched = new Set<number>();
   readonly #stoppedAtMicros = new Map<number, number>();
   readonly #trace: StateTrace | undefined;
@@ -157,9 +150,9 @@ export class World {
     const { seed } = options;
     this.#seed = seed;
     const prng = new Prng(seed);
-    this.profile = options.profile ?? drawProfile(prng, withFlagsOfSeed(options));
+    this.profile = options.profile ?? drawProfile(prng, options);
     const { profile, scheduler, tokens } = this;
-    Object.assign(limits, { comparisonMs: comparisonMsOf(seed) }, profile.knobs);
+    Object.assign(limits, profile.knobs);
     this.#trace =
       options.trace === undefined ? undefined : new StateTrace(scheduler, options.trace);
     this.book = new LeaseBook(
@@ -182,7 +175,7 @@ export class World {
       scheduler,
       book,
       tickMs: profile.tickMs,
-      isGuarded: profile.isGuarded === true,
+      isGuarded: profile.isGuarded,
       abortsDryRuns: profile.knobs.stepsPerClockRead < 10_000,
       wasFlawlessSince: (sinceMicros) => this.#wasFlawlessSince(sinceMicros),
     });
@@ -235,6 +228,16 @@ export class World {
     if (this.profile.upgradeAtMs > 0) this.#upgradeLater();
   }
 
+  /** Whether the cluster has been healthy for a few seconds. */
+  get isCalm(): boolean {
+    return this.#wasFlawlessSince(this.scheduler.nowMicros);
+  }
+
+  /** Whether every request has its reply. A request that hangs keeps the run going. */
+  get isQuiet(): boolean {
+    return this.#sockets.every(({ isWaiting }) => !isWaiting);
+  }
+
   /** Stops the clients from sending new requests. */
   stopClients(): void {
     this.#clientsStopped = true;
@@ -244,7 +247,7 @@ export class World {
   observe(): void {
     this.#observeTokens();
     if (this.#touched.size === 0) return;
-    const { redlockClientCount, batchClientCount, nodeCount, hasAsyncWaits } = this.profile;
+    const { redlockClientCount, batchClientCount, nodeCount, asyncClientCount } = this.profile;
     // The ends of waits outlast their clients' requests, and each node has its own limit for them.
     const endCount = this.nodes.reduce((sum, { process }) => {
       return sum + (process?.router?.waits.endCount ?? 0);
@@ -254,7 +257,7 @@ export class World {
       waitingMax +
       redlockClientCount * nodeCount * inFlightMax +
       batchClientCount * batchCountMax +
-      (hasAsyncWaits ? asyncWaitClientCount * asyncRequestCountMax : 0);
+      asyncClientCount * asyncRequestCountMax;
     for (const nodeId of this.#touched) {
       const node = this.#node(nodeId);
       const partitions = node.process?.partitions;
@@ -401,6 +404,12 @@ export class World {
     });
   }
 
+  #open(options: SimSocketOptions): SimSocket {
+    const socket = new SimSocket(options);
+    this.#sockets.push(socket);
+    return socket;
+  }
+
   #clientPort(): ClientPort {
     return {
       pickNode: (prng) => {
@@ -408,7 +417,7 @@ export class World {
         return up.length === 0 || this.#clientsStopped ? undefined : prng.pick(up).nodeId;
       },
       open: ({ id, prng, address, usesRedlockPort }, nodeId, events) =>
-        new SimSocket({
+        this.#open({
           scheduler: this.scheduler,
           prng,
           delayMicrosMax: clientDelayMicrosMax,
@@ -458,7 +467,7 @@ export class World {
   /** Notes faults that may be over by the time that `#wasFlawlessSince` is asked. */
   #watchFaults(): void {
     if (!this.#isFlawless) this.#flawedAtMicros = this.scheduler.nowMicros;
-    if (this.profile.hasAsyncWaits) this.#checkClosedWaits();
+    if (this.profile.asyncClientCount > 0) this.#checkClosedWaits();
     this.#lastLeaders = this.#leaders;
     this.scheduler.after(watchMicros, () => this.#watchFaults());
   }
@@ -479,7 +488,7 @@ export class World {
 
   /** Whether there is no fault now, and the leaders are those of the last `#watchFaults`. */
   get #isFlawless(): boolean {
-    if (!this.network.isFlawless) return false;
+    if (!this.network.wasFlawlessSince(this.scheduler.nowMicros - watchMicros)) return false;
     const leaders = this.#leaders;
     // A node that has lost its data answers CLUSTERDOWN until each partition has admitted it again.
     const areAllUp = this.roster.active.every(({ status, process }) => {
@@ -705,15 +714,6 @@ export class World {
     if (node === undefined) throw new RangeError(`unknown node ${nodeId}`);
     return node;
   }
-}
-
-function withFlagsOfSeed({ seed, ...options }: WorldOptions): ProfileOptions {
-  return {
-    ...options,
-    hasClockTokens: options.hasClockTokens === true || isClockSeed(seed),
-    hasLateLocks: options.hasLateLocks === true || isLateLockSeed(seed),
-    hasAsyncWaits: options.hasAsyncWaits === true || isAsyncWaitSeed(seed),
-  };
 }
 
 function shorten(text: string): string {
