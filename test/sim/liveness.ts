@@ -14,22 +14,27 @@ const settleTicks = 600;
 const answerTicks = 200;
 /** Leases keep expiring, so a replica may lag behind the commits by this many ticks. */
 const lagTicks = 20;
+/** Clients keep writing, so a replica has caught up if it lacks only so many entries. */
+const lagEntries = 20;
 const stepTicks = 10;
 const probeTtlMs = 60_000;
 
 /**
  * The liveness phase. The faults have ended, so within a limited number of ticks every node must
  * acquire a lock in every partition, and then all replicas of a group must have applied the same
- * entries.
+ * entries. The phase ends as soon as that is so, and the clients have had a few healthy seconds.
  */
 export async function probe(world: World, advance: (ms: number) => Promise<void>): Promise<void> {
   const { tickMs } = world.profile;
+  let tickCount = 0;
   const waitUntil = async (isDone: () => boolean, ticksMax: number): Promise<void> => {
-    for (let left = ticksMax; left > 0 && !isDone(); left -= stepTicks) {
+    for (; tickCount < ticksMax && !isDone(); tickCount += stepTicks) {
       await advance(stepTicks * tickMs);
     }
   };
-  await waitUntil(() => hasRecovered(world), settleTicks);
+  await waitUntil(() => areMembersSettled(world), settleTicks);
+  if (areMembersSettled(world)) world.operator.finish();
+  await waitUntil(() => world.isCalm && areMembersSettled(world), settleTicks);
   world.stopClients();
   const stoppedAtMicros = world.scheduler.nowMicros;
   const { roster, replies } = world;
@@ -50,7 +55,7 @@ export async function probe(world: World, advance: (ms: number) => Promise<void>
       });
     }
   }
-  await waitUntil(() => open.size === 0 && world.isQuiet, answerTicks - lagTicks);
+  await waitUntil(() => open.size === 0 && world.isQuiet, tickCount + answerTicks - lagTicks);
   const due = world.groups.map(({ partition, committedIndex }) => ({ partition, committedIndex }));
   await advance(lagTicks * tickMs);
   if (open.size > 0) {
@@ -74,9 +79,8 @@ export async function probe(world: World, advance: (ms: number) => Promise<void>
   world.asyncWaits.settle(stoppedAtMicros);
 }
 
-/** Returns whether the cluster is healthy, its members are voters, and all have caught up. */
-function hasRecovered({ roster, groups, isCalm }: World): boolean {
-  if (!isCalm) return false;
+/** Returns whether exactly the intended members are voters, and all have caught up. */
+function areMembersSettled({ roster, groups }: World): boolean {
   const nodes = roster.of('joining', 'member');
   return groups.every(({ partition, committedIndex }) => {
     const replicas = nodes.map(({ process }) => process?.partitions?.[partition]);
@@ -84,7 +88,8 @@ function hasRecovered({ roster, groups, isCalm }: World): boolean {
     const { voters = [], outgoing = [], learners = [] } = leader?.raft.configuration ?? {};
     if (voters.length !== nodes.length || outgoing.length + learners.length > 0) return false;
     return replicas.every(
-      (each) => each && voters.includes(each.raft.self) && each.appliedIndex + 5 >= committedIndex,
+      (each) =>
+        each && voters.includes(each.raft.self) && each.appliedIndex + lagEntries >= committedIndex,
     );
   });
 }

@@ -63,6 +63,18 @@ export class Operator {
     this.#steps = [];
   }
 
+  /** Records that the changes which `stop` has interrupted are complete. */
+  finish(): void {
+    const { roster, died } = this.#options;
+    for (const { nodeId } of roster.of('joining')) roster.set(nodeId, 'member');
+    for (const machine of roster.of('leaving', 'gone')) {
+      roster.set(machine.nodeId, 'gone');
+      if (machine.process === undefined) continue;
+      machine.crash(false);
+      died(machine.nodeId);
+    }
+  }
+
   /** Starts a membership change. Returns false if it isn't possible now. */
   begin(kind: ChangeKind): boolean {
     if (this.busy || this.#stopped) return false;
