@@ -24,8 +24,7 @@ export const asyncWaitMutants: readonly Mutant[] = [
       from: "share !== undefined && kind === 'error'",
       to: 'false',
     }),
-    nodes: undefined,
-    seed: 812000001,
+    profile: { faults: ['isolate'], faultEveryMs: 4_000, outageMsMax: 12_000, safetyMs: 60_000 },
   },
   mutant('cancelled-try-joins', 'a wait that is cancelled in its first run still joins', {
     file,

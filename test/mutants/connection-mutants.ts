@@ -23,14 +23,11 @@ export const connectionMutants: readonly Mutant[] = [
     from: '(mayBeGone && isLock)',
     to: 'mayBeGone',
   }),
-  {
-    ...mutant('large-reply-dropped', 'a leader drops a large reply if the link is full', 3, {
-      file: 'src/execution/request-receiver.ts',
-      from: 'if (!isLarge)',
-      to: 'if (true)',
-    }),
-    seed: 20,
-  },
+  mutant('large-reply-dropped', 'a leader drops a large reply if the link is full', 3, {
+    file: 'src/execution/request-receiver.ts',
+    from: 'if (!isLarge)',
+    to: 'if (true)',
+  }),
   mutant('trial-kept', 'a command that runs out of its trial is not rolled back', 1, {
     file: 'src/execution/execution.ts',
     from: 'context.attempt.discard();',

@@ -59,14 +59,11 @@ export const divergenceMutants: readonly Mutant[] = [
     'partition.hasDiverged &&',
     'false &&',
   ]),
-  {
-    ...mutant('diverged-campaigns', 'a diverged node competes in elections', [
-      partition,
-      'this.raft.becomeReluctant()',
-      '',
-    ]),
-    seed: 27,
-  },
+  mutant('diverged-campaigns', 'a diverged node competes in elections', [
+    partition,
+    'this.raft.becomeReluctant()',
+    '',
+  ]),
   mutant('diverged-blocks', 'a diverged node never passes on its longer log', [
     partition,
     'this.raft.becomeReluctant()',

@@ -102,14 +102,11 @@ export const doctorMutants: readonly Mutant[] = [
     from: 'report.taken(suspicion, lease, change);',
     to: 'report.settled(suspicion.lapse);',
   }),
-  {
-    ...mutant('late-script-unreported', 'a late release that compares the owner is not reported', {
-      file: examination,
-      from: 'this.#report.lapsed(suspicionOfNamed(this, lapse), intent);',
-      to: 'this.#report.settled(lapse);',
-    }),
-    seed: 6,
-  },
+  mutant('late-script-unreported', 'a late release that compares the owner is not reported', {
+    file: examination,
+    from: 'this.#report.lapsed(suspicionOfNamed(this, lapse), intent);',
+    to: 'this.#report.settled(lapse);',
+  }),
   mutant('guess-is-serious', 'every suspicion counts as proof', {
     file: 'src/policies/doctor/suspicion.ts',
     from: 'isProven: isLateHolder && isRemoved && isOtherClient',
@@ -120,17 +117,14 @@ export const doctorMutants: readonly Mutant[] = [
     from: 'next !== undefined && hasOneHolder',
     to: 'true',
   }),
-  {
-    ...mutant(
-      'failover-reported',
-      'a request that a failover has delayed is reported',
-      {
-        file: reporter,
-        from: 'this.#hasArrivedInTime(lapse) || this.#mayBeDelayed(lapse)',
-        to: 'false',
-      },
-      3,
-    ),
-    seed: 77,
-  },
+  mutant(
+    'failover-reported',
+    'a request that a failover has delayed is reported',
+    {
+      file: reporter,
+      from: 'this.#hasArrivedInTime(lapse) || this.#mayBeDelayed(lapse)',
+      to: 'false',
+    },
+    3,
+  ),
 ];

@@ -136,7 +136,6 @@ export const forwardingMutants: readonly Mutant[] = [
     breaks: 'after a failover, EXEC runs although a watched key has changed',
     nodes: 3,
     profile: { transactionClientCount: 2 },
-    seed: 14,
     edits: [
       {
         file: 'src/execution/watch-registry.ts',

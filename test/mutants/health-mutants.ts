@@ -21,14 +21,11 @@ export const healthMutants: readonly Mutant[] = [
     from: 'if (health.isDiskSlow)',
     to: 'if (false)',
   }),
-  {
-    ...mutant('any-slow-disk-hands-over', 'a disk counts as slow without a comparison', {
-      file: 'src/cluster/health.ts',
-      from: 'ownMs > timing.diskSlowFactor * otherMs',
-      to: 'true',
-    }),
-    seed: 13,
-  },
+  mutant('any-slow-disk-hands-over', 'a disk counts as slow without a comparison', {
+    file: 'src/cluster/health.ts',
+    from: 'ownMs > timing.diskSlowFactor * otherMs',
+    to: 'true',
+  }),
   mutant('broken-link-stays', 'a leader stays although another node reaches more voters', {
     file: 'src/cluster/health.ts',
     from: 'missedMs >= timing.silentMs',

@@ -12,13 +12,13 @@ function compared(name: string, breaks: string, seed: number, edit: Edit, style 
 }
 
 /** The simulator has to find these, also during crashes and partitions. */
-function simulated(name: string, breaks: string, seed: number, edit: Edit): Mutant {
-  return { name, breaks, seed, edits: [edit], nodes: 3, profile: { lateClientCount: 2 } };
+function simulated(name: string, breaks: string, edit: Edit): Mutant {
+  return { name, breaks, edits: [edit], nodes: 3, profile: { lateClientCount: 2 } };
 }
 
 /** The simulator finds these with `LateLockClient`. */
-function locked(name: string, breaks: string, seed: number, edit: Edit): Mutant {
-  return { name, breaks, seed, edits: [edit], nodes: 3, catcher: 'late-locks' };
+function locked(name: string, breaks: string, edit: Edit): Mutant {
+  return { name, breaks, edits: [edit], nodes: 3, catcher: 'late-locks' };
 }
 
 /**
@@ -105,7 +105,7 @@ export const lateMutants: readonly Mutant[] = [
     edits: [{ file: pauses, from: 'this.#awakeMicros = startMicros;', to: ';' }],
     catcher: 'first-tick',
   },
-  simulated('waiting-client-is-late', 'any delay makes a command late while its client waits', 3, {
+  simulated('waiting-client-is-late', 'any delay makes a command late while its client waits', {
     file: pauses,
     from: hangUp,
     to: 'true',
@@ -115,7 +115,7 @@ export const lateMutants: readonly Mutant[] = [
     from: 'this.#roll.isRecent(turn.nowMicros)',
     to: 'true',
   }),
-  simulated('roll-answer-ignored', 'a request cannot become late once its node has sent it', 3, {
+  simulated('roll-answer-ignored', 'a request cannot become late once its node has sent it', {
     file: 'src/execution/request-stream.ts',
     from: 'request.delay.adopt(mark);',
     to: ';',
@@ -130,12 +130,12 @@ export const lateMutants: readonly Mutant[] = [
     from: 'share.earliestMs + patienceMs',
     to: 'Infinity',
   }),
-  simulated('conflict-ignored', 'a late command overwrites a newer write', 3, {
+  simulated('conflict-ignored', 'a late command overwrites a newer write', {
     file: execution,
     from: 'refusal = policies.judge(context, request, firstEffect);',
     to: ';',
   }),
-  simulated('late-transaction-applies', 'a late transaction overwrites a newer write', 3, {
+  simulated('late-transaction-applies', 'a late transaction overwrites a newer write', {
     file: execution,
     from: 'context.policies.judge(context, request, firstEffect) ?? reply',
     to: 'reply',
@@ -220,47 +220,47 @@ export const lateMutants: readonly Mutant[] = [
     },
     'semaphore',
   ),
-  locked('late-unlock-dropped', 'a renewal overtakes the unlock of a reentrant lock', 1, {
+  locked('late-unlock-dropped', 'a renewal overtakes the unlock of a reentrant lock', {
     file: rule,
     from: 'if (unlocksOldHold(change, meanwhile))',
     to: 'if (false)',
   }),
-  locked('unlock-ignores-lease', 'a late unlock ends a newer lease', 1, {
+  locked('unlock-ignores-lease', 'a late unlock ends a newer lease', {
     file: holds,
     from: 'isNew(ALL_HOLDS)',
     to: 'false',
   }),
-  locked('entry-not-dated', 'a late unlock ends a newer hold in an older hash', 1, {
+  locked('entry-not-dated', 'a late unlock ends a newer hold in an older hash', {
     file: holds,
     from: 'nameOf(field, from + 1)',
     to: 'nameOf(field, 0)',
   }),
-  locked('entry-dates-field', 'a further entry makes the older holds look new', 1, {
+  locked('entry-dates-field', 'a further entry makes the older holds look new', {
     file: holds,
     from: 'nameOf(field, from + 1)',
     to: 'nameOf(field, 1)',
   }),
-  locked('reader-dates-hash', 'a reader that joins or leaves makes all holds look new', 1, {
+  locked('reader-dates-hash', 'a reader that joins or leaves makes all holds look new', {
     file: holds,
     from: '!counts.some(joinsOrLeaves)',
     to: 'true',
   }),
-  locked('unlock-counts-twice', 'a repeated late unlock ends a newer hold', 1, {
+  locked('unlock-counts-twice', 'a repeated late unlock ends a newer hold', {
     file: writes,
     from: 'if (unlock !== undefined)',
     to: 'if (false)',
   }),
-  locked('outer-unlock-dropped', 'one late unlock uses up all older holds', 1, {
+  locked('outer-unlock-dropped', 'one late unlock uses up all older holds', {
     file: holds,
     from: 'Math.max(to - newCount, 0) + 1',
     to: '1',
   }),
-  locked('read-timer-overtakes', 'a renewal overtakes the unlock of a read lock', 1, {
+  locked('read-timer-overtakes', 'a renewal overtakes the unlock of a read lock', {
     file: rule,
     from: '!redisson.timesRead(key)',
     to: 'true',
   }),
-  locked('new-read-timer-deleted', 'a late unlock deletes the expiry of a newer read hold', 1, {
+  locked('new-read-timer-deleted', 'a late unlock deletes the expiry of a newer read hold', {
     file: rule,
     from: 'movedHolds.length > 0',
     to: 'false',
@@ -276,22 +276,22 @@ export const lateMutants: readonly Mutant[] = [
     },
     'hash lock',
   ),
-  locked('hung-up-client-locks', 'a client that has hung up gets a free lock', 1, {
+  locked('hung-up-client-locks', 'a client that has hung up gets a free lock', {
     file: rule,
     from: 'late.hasHungUp && hasResult',
     to: 'false',
   }),
-  locked('hung-up-store-dropped', 'a plain SET is dropped because its client has hung up', 1, {
+  locked('hung-up-store-dropped', 'a plain SET is dropped because its client has hung up', {
     file: rule,
     from: 'before === undefined && isAcquired(after)',
     to: 'before === undefined',
   }),
-  locked('counter-loses-expiry', 'an increment creates the counter whose SET NX was dropped', 1, {
+  locked('counter-loses-expiry', 'an increment creates the counter whose SET NX was dropped', {
     file: rule,
     from: 'meanwhile.droppedCreation(change)',
     to: 'false',
   }),
-  locked('late-removal-overtakes', 'a late release makes the next late acquisition fail', 1, {
+  locked('late-removal-overtakes', 'a late release makes the next late acquisition fail', {
     file: writes,
     from: 'late !== undefined && isRemoval(change)',
     to: 'false',
@@ -307,7 +307,6 @@ export const lateMutants: readonly Mutant[] = [
       },
     ],
     catcher: 'redlock',
-    seed: 1_847_622_166,
   },
   trusting('lost', 'after a lost attempt'),
   trusting('refused', 'after a refused attempt'),

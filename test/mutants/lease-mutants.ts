@@ -1,5 +1,8 @@
 import type { Mutant } from './mutant.ts';
 
+/** Without faults, every overload tests the extension that waits. */
+const overloaded = { overloadClientCount: 1, faults: [] };
+
 /** Mutants that break tokens, log time or the commands that a leader runs. */
 export const leaseMutants: readonly Mutant[] = [
   {
@@ -189,7 +192,6 @@ export const leaseMutants: readonly Mutant[] = [
     name: 'B35b',
     classId: 'B35',
     breaks: 'new readers join a shared lock while a writer waits for it',
-    seed: 3,
     edits: [
       {
         file: 'src/commands/locks/locks.ts',
@@ -201,7 +203,6 @@ export const leaseMutants: readonly Mutant[] = [
   {
     name: 'extra-permit',
     breaks: 'a lock with a limit has one holder more than it allows',
-    seed: 2,
     edits: [
       {
         file: 'src/commands/locks/locks.ts',
@@ -238,7 +239,6 @@ export const leaseMutants: readonly Mutant[] = [
     breaks: 'ephemeral replies are sent before a majority has written their entry',
     nodes: 3,
     profile: { ephemeralClientCount: 3 },
-    seed: 195,
     edits: [
       {
         file: 'src/partition/partition.ts',
@@ -249,7 +249,6 @@ export const leaseMutants: readonly Mutant[] = [
   },
   {
     name: 'ephemeral-token',
-    seed: 213,
     breaks: 'a new leader ignores the token ceiling',
     nodes: 1,
     profile: { ephemeralClientCount: 3, faults: ['power-loss', 'all-down'] },
@@ -263,16 +262,16 @@ export const leaseMutants: readonly Mutant[] = [
   },
   {
     name: 'expiry-passes-connection',
-    seed: 11,
     breaks: 'a lease expires while its extension waits in a connection',
     nodes: 1,
+    profile: overloaded,
     edits: [{ file: 'src/connection/connection.ts', from: 'turn.horizon.add(this);', to: '' }],
   },
   {
     name: 'expiry-passes-queue',
-    seed: 63,
     breaks: "a lease expires while its extension waits in the leader's queue",
     nodes: 3,
+    profile: overloaded,
     edits: [
       {
         file: 'src/scheduler/horizon.ts',
@@ -283,9 +282,9 @@ export const leaseMutants: readonly Mutant[] = [
   },
   {
     name: 'expiry-passes-follower',
-    seed: 63,
     breaks: 'a lease expires while its extension waits on a follower',
     nodes: 3,
+    profile: overloaded,
     edits: [
       { file: 'src/scheduler/horizon.ts', from: 'this.#measureReports());', to: 'Infinity);' },
     ],

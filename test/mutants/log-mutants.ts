@@ -54,7 +54,6 @@ export const logMutants: readonly Mutant[] = [
     breaks: 'a leader never resumes replication after a snapshot',
     nodes: 3,
     profile: { faults: ['isolate'] },
-    seed: 2,
     edits: [
       {
         file: 'src/raft/progress.ts',

@@ -1,6 +1,7 @@
 import { execFileSync, spawnSync } from 'node:child_process';
 import { readFileSync } from 'node:fs';
 import { beforeAll, expect, test } from 'vitest';
+import { focuses } from '../sim/profile.ts';
 import { classMutants, mutants } from './all-mutants.ts';
 import { classes } from './classes.ts';
 import { applyEdit, compiledPath, findStale } from './mutant.ts';
@@ -15,7 +16,7 @@ beforeAll(() => {
 test('the simulator catches a mutant and reports the violated invariant', {
   tags: 'nightly',
 }, () => {
-  const args = [program, '--only', 'B22', '--seed', '182', '--seeds', '20'];
+  const args = [program, '--only', 'B22', '--seeds', '20'];
   const { status, stdout } = spawnSync(process.execPath, args, { encoding: 'utf8' });
   expect(stdout).toMatch(/^B22.*: caught by the simulator at seed \d+: .+/m);
   expect(status).toBe(0);
@@ -56,6 +57,14 @@ test('every class of bugs has a mutant or a reason why it cannot occur', () => {
   }
   for (const { name, classId } of classMutants) expect(name).toMatch(`${classId}`);
   expect(new Set(mutants.map(({ name }) => name)).size).toBe(mutants.length);
+});
+
+test('no mutant names a seed of the simulator, whose runs change with every commit', () => {
+  const simulated = mutants.filter(({ catcher = 'simulator' }) =>
+    ['simulator', 'divergence', 'succession', ...focuses].includes(catcher),
+  );
+  expect(simulated.length).toBeGreaterThan(100);
+  expect(simulated.filter(({ seed }) => seed !== undefined).map(({ name }) => name)).toEqual([]);
 });
 
 test('the published package contains no mutants', () => {

@@ -10,7 +10,6 @@ export const tokenMutants: readonly Mutant[] = [
     breaks: 'new tokens ignore the clock',
     catcher: 'clock-tokens',
     nodes: 1,
-    seed: 18,
     edits: [{ file: keyspace, from: floor, to: 'this.lastToken' }],
   },
   {
@@ -18,7 +17,6 @@ export const tokenMutants: readonly Mutant[] = [
     breaks: 'tokens catch up with the clock only at the start of a term',
     catcher: 'clock-tokens',
     nodes: 1,
-    seed: 18,
     edits: [
       {
         file: keyspace,
@@ -37,7 +35,6 @@ export const tokenMutants: readonly Mutant[] = [
     breaks: 'tokens follow a clock that shows 2099',
     catcher: 'clock-tokens',
     nodes: 1,
-    seed: 18,
     edits: [{ file: 'src/recovery/clock-tokens.ts', from: ' && wallMs <= clockMsMax', to: '' }],
   },
   {
@@ -45,7 +42,6 @@ export const tokenMutants: readonly Mutant[] = [
     breaks: 'a clock that is behind lowers the tokens',
     catcher: 'clock-tokens',
     nodes: 1,
-    seed: 18,
     edits: [{ file: keyspace, from: floor, to: '(tokenFloor() || this.lastToken)' }],
   },
   {
@@ -53,7 +49,6 @@ export const tokenMutants: readonly Mutant[] = [
     breaks: 'a leader skips lost tokens only after its next election',
     catcher: 'clock-tokens',
     nodes: 1,
-    seed: 19,
     edits: [
       {
         file: 'src/partition/partition.ts',
