@@ -67,8 +67,8 @@ const otherNodeVersions = nodeVersions.filter(
   (version) => majorOf(version) !== majorOf(process.versions.node),
 );
 
-/** A seed of the simulator takes about half a minute, and two run at a time. */
-const seedsPerMinute = 4;
+/** Fewer short seeds miss the simulator's rare races. Two cores need about an hour for these. */
+const shortSeedCountMin = 4_000;
 
 const gate: readonly Omit<Stage, 'isGate'>[] = [
   {
@@ -175,16 +175,13 @@ const searches: readonly Omit<Stage, 'isGate'>[] = [
   },
   {
     name: 'sim',
-    summary: 'the simulator on new seeds, also with Redlock clients and with sick parts',
+    summary: 'the simulator on new seeds: thousands of short ones, long ones, and sick parts',
     steps: ({ minutes }) =>
-      [[], ['--redlock'], ['--partial']].map((flags) =>
-        program(
-          'sim',
-          `--seeds=${Math.ceil((minutes * seedsPerMinute) / 2)}`,
-          '--jobs=2',
-          ...flags,
-        ),
-      ),
+      [
+        [`--seeds=${Math.max(shortSeedCountMin, Math.ceil(100 * minutes))}`],
+        [`--seeds=${Math.max(6, Math.ceil(2 * minutes))}`, '--long'],
+        [`--seeds=${Math.ceil(2 * minutes)}`, '--partial'],
+      ].map((flags) => program('sim', '--jobs=2', '--keep-going', ...flags)),
   },
   {
     name: 'fuzz',
