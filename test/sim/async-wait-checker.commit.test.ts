@@ -60,7 +60,7 @@ test.each<[string, (checker: AsyncWaitChecker) => void]>([
 test('a short simulation serves, cancels and revokes waits while leaders change', async () => {
   const options = { seed: 1, nodeCount: 3, focus: 'async-waits', trace: undefined } as const;
   const pace = { faults: ['crash', 'transfer', 'link-reset'], faultEveryMs: 10_000 } as const;
-  const fields = { ...pace, safetyMs: 120_000, connectionLimits: smallBuffers };
+  const fields = { ...pace, safetyMs: 61_000, thinkMs: 400, connectionLimits: smallBuffers };
   const { violation, counts } = await runSeed({ ...options, fields }, 60_000);
   expect(violation).toBeUndefined();
   const { asyncServed, asyncCancelledGrants, asyncRevoked, faults } = counts;

@@ -10,6 +10,7 @@ import { lateTag } from './late-write.ts';
 import { pipelineKeys } from './pipeline-step.ts';
 import { isProgramKey } from './programs.ts';
 import type { Scheduler } from './scheduler.ts';
+import { wordsOf } from './state-trace.ts';
 import type { TokenChecker } from './token-checker.ts';
 import { check } from './violation.ts';
 
@@ -146,6 +147,18 @@ export class LeaseBook {
   /** Returns all keys that ever had a lease in the partition. */
   keysOf(partition: number): readonly KeyName[] {
     return [...(this.#groups.get(partition)?.names.values() ?? [])];
+  }
+
+  /** Returns the keys that a text names, or else those that an owner in the text has held. */
+  findKeysIn(text: string): readonly string[] {
+    const words = new Set(wordsOf(text));
+    const names = [...this.#groups.values()].flatMap((group) => [...group.names.values()]);
+    const isOwned = (name: KeyName): boolean =>
+      this.versionsOf(name).some(({ lease }) => {
+        return lease && holdersOf(lease).some(({ owner }) => /\D/.test(owner) && words.has(owner));
+      });
+    const named = names.filter(({ key }) => words.has(key));
+    return [...new Set((named.length > 0 ? named : names.filter(isOwned)).map(({ key }) => key))];
   }
 
   #group(partition: number): GroupBook {

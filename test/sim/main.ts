@@ -1,7 +1,7 @@
 import { runProgram } from '../harness/program.ts';
 import { Cover } from './cover.ts';
 import { measureLatency } from './latency.ts';
-import { parseOptions, profileOptionsOf, type SimOptions, usage } from './options.ts';
+import { commandOf, parseOptions, profileOptionsOf, type SimOptions, usage } from './options.ts';
 import { runSeeds, type Schedule } from './pool.ts';
 import { describeRun, reportFailure, Totals } from './report.ts';
 import type { RunResult } from './run.ts';
@@ -16,7 +16,7 @@ const print = (text: string): void => {
   process.stdout.write(`${text}\n`);
 };
 
-/** The messages of all violations except the first are truncated to this length. */
+/** With `--keep-going`, the messages of violations are truncated to this length. */
 const violationCharsShown = 300;
 
 async function run(options: SimOptions): Promise<boolean> {
@@ -35,7 +35,14 @@ async function run(options: SimOptions): Promise<boolean> {
   const done = (result: RunResult): boolean => {
     totals.add(result);
     if (options.verbose || options.seeds === 1) print(describeRun(result));
-    if (result.violation !== undefined) failed.push(result);
+    if (result.violation === undefined) return mayContinue();
+    failed.push(result);
+    // A search of an hour may be interrupted, so each violation appears at once.
+    if (options.keepGoing) {
+      const { seed, violation } = result;
+      const message = violation.message.slice(0, violationCharsShown);
+      print(`seed ${seed} fails: ${message}\nrepeat with: ${commandOf(seed, options)}`);
+    }
     return mayContinue();
   };
   const next = (): number | undefined => {
@@ -49,9 +56,6 @@ async function run(options: SimOptions): Promise<boolean> {
   const { user, system } = process.cpuUsage();
   const [first] = failed;
   if (first !== undefined) await reportFailure(first, options, print);
-  for (const { seed, violation } of failed.slice(1)) {
-    print(`seed ${seed} fails: ${violation?.message.slice(0, violationCharsShown)}`);
-  }
   if (mayContinue()) print(totals.describe((user + system) / 1_000));
   if (mayContinue() && missing.length > 0) print(`NEVER OCCURRED: ${missing.join(', ')}`);
   return totals.proves && failed.length === 0 && missing.length === 0;

@@ -15,7 +15,7 @@ export interface SimOptions {
   readonly cover: boolean;
   /** The number of threads that run seeds. */
   readonly jobs: number;
-  /** Whether to continue after a violation, and list all violations at the end. */
+  /** Whether to continue after a violation. */
   readonly keepGoing: boolean;
   readonly verbose: boolean;
   readonly trace: boolean;
@@ -37,7 +37,7 @@ export const usage = `usage: npm run sim -- [options]
   --async-waits most requests come from clients that wait with ASYNC
   --cover       run a few seeds from --seed on, until every kind of fault and client occurred
   --jobs N      run seeds on N threads
-  --keep-going  continue after a violation, and list all of them at the end
+  --keep-going  print each violation, and continue
   --verbose     one line for each seed
   --trace       one line for each change of state
   --latency A,B measure latency and failover time with these round trips between nodes, in ms

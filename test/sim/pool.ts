@@ -19,7 +19,7 @@ export async function runSeeds(options: SimOptions, schedule: Schedule): Promise
     await Promise.all(lanes);
     return;
   }
-  const trace = options.trace ? console.log : undefined;
+  const trace = options.trace ? (line: string) => console.log(line) : undefined;
   for (let seed = schedule.next(); seed !== undefined; seed = schedule.next()) {
     const result = await runSeed({ seed, ...profileOptionsOf(options), trace });
     if (!schedule.done(result)) return;

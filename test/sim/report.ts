@@ -1,5 +1,6 @@
 import { commandOf, profileOptionsOf, type SimOptions } from './options.ts';
 import { type RunCounts, type RunResult, runSeed } from './run.ts';
+import { type OnTrace, wordsOf } from './state-trace.ts';
 
 /** The maximum number of trace lines in a failure report. */
 const tracedLines = 400;
@@ -16,24 +17,28 @@ export function describeRun({ seed, hash, profile, counts, gaps, violation }: Ru
   );
 }
 
-/** Runs the seed again and prints the last events before the violation. */
+/** Runs the seed again, and prints the events that led to the violation. */
 export async function reportFailure(
-  result: RunResult,
+  { seed, violation, hash }: RunResult,
   options: SimOptions,
   print: (line: string) => void,
 ): Promise<void> {
-  const { seed, violation, hash } = result;
-  const lines: string[] = [];
   if (!options.trace) {
-    const trace = (line: string): void => {
+    const keys = violation?.keys ?? [];
+    const lines: string[] = [];
+    const trace: OnTrace = (line, isRoutine) => {
+      if (isRoutine && keys.length > 0 && !wordsOf(line).some((word) => keys.includes(word)))
+        return;
       lines.push(line);
       if (lines.length > 2 * tracedLines) lines.splice(0, tracedLines);
     };
     const again = await runSeed({ seed, ...profileOptionsOf(options), trace });
-    if (again.hash !== hash)
-      lines.push(`the repeated run has another hash: ${again.hash}, not ${hash}`);
+    print(
+      keys.length > 0 ? `the faults, and the events of ${keys.join(', ')}:` : 'the last events:',
+    );
+    for (const line of lines.slice(-tracedLines)) print(line);
+    if (again.hash !== hash) print(`the repeated run has another hash: ${again.hash}, not ${hash}`);
   }
-  for (const line of lines.slice(-tracedLines)) print(line);
   print(`\nseed ${seed} fails: ${violation?.message ?? 'nothing'}`);
   print(`repeat with: ${commandOf(seed, options)} --trace`);
 }

@@ -81,6 +81,8 @@ export interface RunCounts {
 export interface BrokenInvariant {
   readonly invariant: string;
   readonly message: string;
+  /** The keys that the message names, directly or by an owner. */
+  readonly keys: readonly string[];
 }
 
 export interface RunResult {
@@ -111,12 +113,13 @@ export async function runSeed(options: WorldOptions, untilMs = Infinity): Promis
     world.start();
     await advance(world, Math.min(untilMs, world.profile.safetyMs), rejections);
     if (untilMs >= world.profile.safetyMs) {
-      options.trace?.('--- the faults end');
+      options.trace?.('--- the faults end', false);
       world.nemesis.heal();
       await probe(world, (ms) => advance(world, ms, rejections));
     }
   } catch (failure) {
-    violation = violationOf(failure);
+    const { invariant, message } = violationOf(failure);
+    violation = { invariant, message, keys: world.book.findKeysIn(message) };
   } finally {
     process.off('unhandledRejection', rejected);
     forgetTransports();
@@ -148,7 +151,7 @@ function microtasks(): Promise<void> {
   return new Promise((resolve) => setImmediate(resolve));
 }
 
-function violationOf(failure: unknown): BrokenInvariant {
+function violationOf(failure: unknown): Omit<BrokenInvariant, 'keys'> {
   if (failure instanceof Violation) {
     return { invariant: failure.invariant, message: failure.message };
   }

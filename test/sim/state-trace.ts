@@ -3,19 +3,27 @@ import type { Partition } from '../../src/partition/partition.ts';
 import { type Entry, nodeOf } from '../../src/raft/types.ts';
 import type { Scheduler } from './scheduler.ts';
 
+/**
+ * Receives a line of a trace.
+ *
+ * @param isRoutine true for a reply, a commit or a replica's progress; false for a fault, a new
+ *   leader or a node's log line, which concern every key
+ */
+export type OnTrace = (line: string, isRoutine: boolean) => void;
+
 /** Prints a line for each state change, with its virtual time. */
 export class StateTrace {
   readonly #scheduler: Scheduler;
-  readonly #write: (line: string) => void;
-  readonly #last = new Map<string, string>();
+  readonly #write: OnTrace;
+  readonly #last = new Map<string, { line: string; ready: boolean }>();
 
-  constructor(scheduler: Scheduler, write: (line: string) => void) {
+  constructor(scheduler: Scheduler, write: OnTrace) {
     this.#scheduler = scheduler;
     this.#write = write;
   }
 
-  tell(line: string): void {
-    this.#write(`${this.#scheduler.nowMs.toFixed(3).padStart(12)} ${line}`);
+  tell(line: string, isRoutine = false): void {
+    this.#write(`${this.#scheduler.nowMs.toFixed(3).padStart(12)} ${line}`, isRoutine);
   }
 
   /** Prints the effects of a committed entry. */
@@ -28,7 +36,7 @@ export class StateTrace {
       return `${effect.kind} ${key} ${value} token ${token} until ${expiresAtMs}`;
     });
     const place = `partition ${partition} commits ${entry.index}/${entry.term}`;
-    this.tell(`${place} at log time ${entry.timeMs}: ${what.join(', ')}`);
+    this.tell(`${place} at log time ${entry.timeMs}: ${what.join(', ')}`, true);
   }
 
   /** Prints the state of a replica if it has changed since the last call. */
@@ -42,8 +50,14 @@ export class StateTrace {
       `${raft.role}${ready ? ' ready' : ''} term ${raft.term} last ${raft.lastIndex}/` +
       `${raft.lastTerm} commit ${raft.commitIndex} applied ${appliedIndex} of ${members}`;
     const key = `${nodeId}/${id}`;
-    if (this.#last.get(key) === now) return;
-    this.#last.set(key, now);
-    this.tell(`node ${nodeId} partition ${id}: ${now}`);
+    const last = this.#last.get(key);
+    if (last?.line === now) return;
+    this.#last.set(key, { line: now, ready });
+    this.tell(`node ${nodeId} partition ${id}: ${now}`, ready === (last?.ready ?? false));
   }
+}
+
+/** Splits a line into the words that may be keys or owners. A colon may end a word or be part of it. */
+export function wordsOf(line: string): readonly string[] {
+  return line.split(/[:.]?(?:[\s,;"()[\]]+|$)/);
 }

@@ -46,7 +46,7 @@ import {
 } from './sim-client.ts';
 import { foundersOf, type NodeObserver, SimNode } from './sim-node.ts';
 import { type SentRequest, SimSocket, type SimSocketOptions } from './sim-socket.ts';
-import { StateTrace } from './state-trace.ts';
+import { type OnTrace, StateTrace } from './state-trace.ts';
 import { TokenChecker } from './token-checker.ts';
 import { type OtherClient, otherClients } from './traffic.ts';
 import { TransactionChecker } from './transaction-checker.ts';
@@ -59,7 +59,7 @@ export interface WorldOptions extends ProfileOptions {
   /** Replaces the profile that the seed would draw. */
   readonly profile?: Profile;
   /** Receives one line for each state change, if set. */
-  readonly trace: ((line: string) => void) | undefined;
+  readonly trace: OnTrace | undefined;
 }
 
 /** More pending replies than this are a bug, because each client sends few requests at a time. */
@@ -432,10 +432,12 @@ export class World {
           onWritten: (sent, reply) => {
             const { args, readAtMicros } = sent;
             const describe = (): string => {
-              const [request, text] = [args.join(' '), JSON.stringify(reply)].map(shorten);
-              return `client ${id} at node ${nodeId}: ${request}: ${text}`;
+              const request = shorten(args.map((arg) => shorten(arg, 60)).join(' '), 600);
+              const times = `sent at ${sent.sentAtMicros / 1_000}, read at ${readAtMicros / 1_000}`;
+              const text = shorten(JSON.stringify(reply), 400);
+              return `client ${id} at node ${nodeId}: ${request}: ${text} (${times})`;
             };
-            this.#trace?.tell(describe());
+            this.#trace?.tell(describe(), true);
             this.late.written(sent, reply);
             this.asyncWaits.written(args, reply);
             const refusal = /^(NOSCRIPT|LOCKED|TRYAGAIN the lock was not acquired)\b/;
@@ -716,6 +718,6 @@ export class World {
   }
 }
 
-function shorten(text: string): string {
-  return text.slice(0, 400);
+function shorten(text: string, lengthMax: number): string {
+  return text.slice(0, lengthMax).replace(/\s+/g, ' ');
 }
