@@ -3,8 +3,9 @@ import { Cover } from './cover.ts';
 import { measureLatency } from './latency.ts';
 import { commandOf, parseOptions, profileOptionsOf, type SimOptions, usage } from './options.ts';
 import { runSeeds, type Schedule } from './pool.ts';
-import { describeRun, reportFailure, Totals } from './report.ts';
+import { describeRun, reportFailure } from './report.ts';
 import type { RunResult } from './run.ts';
+import { Totals } from './totals.ts';
 
 /*
  * `npm run sim` simulates whole clusters of the production code under a deterministic scheduler. It
