@@ -1,9 +1,32 @@
 import fs from 'node:fs';
+import { Level } from 'level';
 import { expect, onTestFinished, test, vi } from 'vitest';
 import { openLevelState } from '../../src/store/level-state.ts';
 import { diskError } from '../../src/store/platform.ts';
 import { unreadable } from '../../src/store/state-rows.ts';
 import { temporaryFolder } from './temporary-folder.ts';
+import { UnsyncedFiles } from './unsynced-files.ts';
+
+test('a batch is synced, because the log that it replaces is deleted afterwards', async () => {
+  const state = await openLevelState(temporaryFolder());
+  const batches = vi.spyOn(Level.prototype, 'batch');
+  onTestFinished(() => batches.mockRestore());
+  const batch = state.batch();
+  const write = vi.spyOn(batches.mock.results[0]?.value, 'write');
+  batch.put(Buffer.from('key'), Buffer.from('value'));
+  await batch.write();
+  expect(write.mock.calls).toEqual([[{ sync: true }]]);
+  await state.close();
+});
+
+test('an opened database has synced the name of its new manifest', async () => {
+  const folder = temporaryFolder();
+  onTestFinished(() => void vi.restoreAllMocks());
+  const files = new UnsyncedFiles([folder]);
+  const state = await openLevelState(folder);
+  expect(files.risks).toEqual([]);
+  await state.close();
+});
 
 test('a batch counts as written only once the folder of the database is synced', async () => {
   const folder = temporaryFolder();
