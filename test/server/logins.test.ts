@@ -24,6 +24,18 @@ function follow(node: SmallNode): Promise<void> {
   return followUsers(running, node.services, { loadsFile: false, watch, log });
 }
 
+/** Returns a follower that accepts clients before it has learned of the leader's last command. */
+async function startBefore(line: string) {
+  vi.useFakeTimers();
+  onTestFinished(() => void vi.useRealTimers());
+  const { cluster, admin, node } = open();
+  admin.say(line);
+  const following = follow(node);
+  vi.advanceTimersByTime(limits.usersWaitMs);
+  await following;
+  return { cluster, node };
+}
+
 test.each([
   ['DELUSER app', 'PING', false],
   ['SETUSER app <old >new', 'PING', false],
@@ -65,16 +77,29 @@ test.each(['DELUSER app', 'SETUSER app <old >new'])(
 );
 
 test('a starting node closes anonymous clients once it learns of a password', async () => {
-  vi.useFakeTimers();
-  onTestFinished(() => void vi.useRealTimers());
-  const { cluster, admin, node } = open();
-  admin.say('ACL SETUSER default >secret');
-  const following = follow(node);
-  vi.advanceTimersByTime(limits.usersWaitMs);
-  await following;
+  const { cluster, node } = await startBefore('ACL SETUSER default >secret');
   const client = node.open();
   cluster.run(500);
   expect(client.isOpen).toBe(false);
+});
+
+test('a starting node closes a client whose certificate names a user that is new to it', async () => {
+  const { cluster, node } = await startBefore('ACL SETUSER billing on ~billing:* +@all');
+  // The listener finds no user for the certificate, so the client has the rights of `default`.
+  expect(node.server.users.findEnabled('billing')).toBeUndefined();
+  const [named, withPassword] = [node.open(), node.open()];
+  withPassword.say('AUTH app old');
+  cluster.run(500);
+  expect(node.server.users.findEnabled('billing')).toBeDefined();
+  expect([named.isOpen, withPassword.isOpen]).toEqual([false, true]);
+});
+
+test('a starting node keeps its clients if its users were current', async () => {
+  const { cluster, node } = await startBefore('PING');
+  const [anonymous, withPassword] = [node.open(), node.open()];
+  withPassword.say('AUTH app old');
+  cluster.run(500);
+  expect([anonymous.isOpen, withPassword.isOpen]).toEqual([true, true]);
 });
 
 test.each([
