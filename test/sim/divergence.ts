@@ -2,6 +2,7 @@ import type { CommittedState } from '../../src/keyspace/committed-state.ts';
 import { grantWithId } from '../../src/keyspace/grant.ts';
 import { type Lease, leaseOf, tokenOf } from '../../src/keyspace/lease.ts';
 import { Prng } from '../harness/prng.ts';
+import type { Invariant } from './invariants.ts';
 import { QuietCluster } from './quiet-cluster.ts';
 import { stateAt } from './sick-parts.ts';
 import type { SimNode } from './sim-node.ts';
@@ -147,7 +148,7 @@ async function failOver(cluster: QuietCluster, wrong: SimNode, prng: Prng): Prom
   await cluster.wait(reportMs);
 }
 
-function checkNamed({ nodes }: QuietCluster, wrong: SimNode, invariant: string): void {
+function checkNamed({ nodes }: QuietCluster, wrong: SimNode, invariant: Invariant): void {
   const expected = `degraded: node ${wrong.nodeId} has different data than the majority`;
   for (const node of nodes) {
     check(stateAt(node).startsWith(expected), invariant, () => stateAt(node));

@@ -410,7 +410,12 @@ export class GuardChecker {
     reason.isSpent = true;
   }
 
-  #expectFinding(kind: Finding['kind'], job: Job, from: Sender, describe: () => string): void {
+  #expectFinding(
+    kind: 'lock-taken-away' | 'late-holder',
+    job: Job,
+    from: Sender,
+    describe: () => string,
+  ): void {
     // A failover excuses late requests for some time.
     if (!this.#options.wasFlawlessSince(job.begunAtMicros - limits.retryMsMax * 1_000)) return;
     const findAt = (each: Finding['kind']): number =>

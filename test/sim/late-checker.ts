@@ -6,6 +6,7 @@ import type { Reply } from '../../src/resp/reply.ts';
 import type { OpaquePacket } from '../../src/transport/packet.ts';
 import { isPartlyLateFlush } from './certainty.ts';
 import { stringsOf } from './collection-request.ts';
+import type { Invariant } from './invariants.ts';
 import {
   counterKey,
   firstWriteId,
@@ -364,7 +365,7 @@ function checkApplied(run: Run, history: readonly Run[]): void {
   if (write.kind === 'incr') return;
   const isAbandoned = needsFreeLock(write) && run.lateness === 'hang-up';
   check(!isAbandoned, 'a client that hung up gets no free lock', () => describeRun(run));
-  const forbid = (earlier: Run | undefined, invariant: string): void => {
+  const forbid = (earlier: Run | undefined, invariant: Invariant): void => {
     if (earlier === undefined) return;
     throw new Violation(invariant, `after ${nameOf(earlier.sent)}, ${describeRun(run)}`);
   };

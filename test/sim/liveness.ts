@@ -5,7 +5,7 @@ import { packedValueOf } from './edit-resolver.ts';
 import type { LeaseBook } from './lease-book.ts';
 import { requestOf } from './operation.ts';
 import type { SimNode } from './sim-node.ts';
-import { check, Violation } from './violation.ts';
+import { check } from './violation.ts';
 import type { World } from './world.ts';
 
 /** The cluster must have leaders again within this many ticks after the last fault. */
@@ -58,9 +58,7 @@ export async function probe(world: World, advance: (ms: number) => Promise<void>
   await waitUntil(() => open.size === 0 && world.isQuiet, tickCount + answerTicks - lagTicks);
   const due = world.groups.map(({ partition, committedIndex }) => ({ partition, committedIndex }));
   await advance(lagTicks * tickMs);
-  if (open.size > 0) {
-    throw new Violation('progress after faults end', `no grant of ${[...open].join(', ')}`);
-  }
+  check(open.size === 0, 'progress after faults end', () => `no grant of ${[...open].join(', ')}`);
   for (const { partition, committedIndex } of due) {
     checkMembers(partition, nodes);
     for (const { nodeId, process } of nodes) {

@@ -21,7 +21,7 @@ const print = (text: string): void => {
 const violationCharsShown = 300;
 
 async function run(options: SimOptions): Promise<boolean> {
-  const totals = new Totals();
+  const totals = new Totals(options);
   const startedAt = process.hrtime.bigint();
   const seconds = (): number => Number(process.hrtime.bigint() - startedAt) / 1e9;
   const failed: RunResult[] = [];

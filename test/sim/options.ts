@@ -13,6 +13,8 @@ export interface SimOptions {
   readonly focus: Focus | undefined;
   /** Whether `Cover` chooses the seeds, from `seed` upwards. */
   readonly cover: boolean;
+  /** Whether the search fails if no seed could have violated one of the invariants. */
+  readonly everyInvariant: boolean;
   /** The number of threads that run seeds. */
   readonly jobs: number;
   /** Whether to continue after a violation. */
@@ -36,6 +38,7 @@ export const usage = `usage: npm run sim -- [options]
   --late-locks  almost all requests come from a lock client whose node is delayed
   --async-waits most requests come from clients that wait with ASYNC
   --cover       run a few seeds from --seed on, until every kind of fault and client occurred
+  --every-invariant fail if there is an invariant that no seed could have violated
   --jobs N      run seeds on N threads
   --keep-going  print each violation, and continue
   --verbose     one line for each seed
@@ -65,6 +68,7 @@ export function parseOptions(args: readonly string[]): SimOptions {
       'late-locks': { type: 'boolean', default: false },
       'async-waits': { type: 'boolean', default: false },
       cover: { type: 'boolean', default: false },
+      'every-invariant': { type: 'boolean', default: false },
       jobs: { type: 'string' },
       'keep-going': { type: 'boolean', default: false },
       verbose: { type: 'boolean', default: false },
@@ -93,6 +97,7 @@ export function parseOptions(args: readonly string[]): SimOptions {
     long: values.long,
     focus,
     cover: values.cover,
+    everyInvariant: values['every-invariant'],
     jobs: Math.max(1, numberOf(values.jobs, 'jobs') ?? 1),
     keepGoing: values['keep-going'],
     verbose: values.verbose,

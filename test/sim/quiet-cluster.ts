@@ -1,5 +1,6 @@
 import { partitionOfSlot, slotOf } from '../../src/keyspace/slot.ts';
 import type { Reply } from '../../src/resp/reply.ts';
+import type { Invariant } from './invariants.ts';
 import { quietProfileOf } from './latency.ts';
 import type { Knobs, Profile } from './profile.ts';
 import { advance } from './run.ts';
@@ -77,7 +78,7 @@ export class QuietCluster {
     node: SimNode,
     args: readonly string[],
     kind: Reply['kind'],
-    invariant: string,
+    invariant: Invariant,
   ): Promise<void> {
     const reply = await this.ask(node, args);
     check(reply?.kind === kind, invariant, () => `${args.join(' ')}: ${JSON.stringify(reply)}`);

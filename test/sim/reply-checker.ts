@@ -1,6 +1,7 @@
 import { findHold, holdersOf } from '../../src/keyspace/holders.ts';
 import type { Lease } from '../../src/keyspace/lease.ts';
 import type { Reply } from '../../src/resp/reply.ts';
+import type { Invariant } from './invariants.ts';
 import type { LeaseBook, Version } from './lease-book.ts';
 import type { Request } from './operation.ts';
 import { check, Violation } from './violation.ts';
@@ -44,7 +45,7 @@ export class ReplyChecker {
     const { operation } = request;
     const { readAtMicros, answeredAtMicros } = span;
     const versions = this.#book.versionsBetween(operation.key, readAtMicros, answeredAtMicros);
-    const explained = (invariant: string, fits: (version: Version) => boolean): void => {
+    const explained = (invariant: Invariant, fits: (version: Version) => boolean): void => {
       check(versions.some(fits), invariant, () => {
         const seen = versions.map(describe).join('; ');
         return `${request.args.join(' ')} got ${JSON.stringify(reply)}, the key was ${seen}`;

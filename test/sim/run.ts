@@ -1,8 +1,9 @@
 import { forgetCompiledScripts } from '../../src/commands/scripting/script-sources.ts';
+import type { Invariant } from './invariants.ts';
 import { probe } from './liveness.ts';
 import type { Profile } from './profile.ts';
 import { forgetTransports, replaceTransport } from './sim-transport.ts';
-import { Violation } from './violation.ts';
+import { couldFail, testedInvariants, Violation } from './violation.ts';
 import { World, type WorldOptions } from './world.ts';
 
 /** The events of a run. */
@@ -92,6 +93,8 @@ export interface RunResult {
   readonly counts: RunCounts;
   readonly faultsByKind: ReadonlyMap<string, number>;
   readonly violation: BrokenInvariant | undefined;
+  /** The invariants that a faulty server would have violated in this run. */
+  readonly tested: ReadonlySet<Invariant>;
   /** The reasons why the run proves nothing, if any. */
   readonly gaps: readonly string[];
 }
@@ -104,6 +107,8 @@ export interface RunResult {
 export async function runSeed(options: WorldOptions, untilMs = Infinity): Promise<RunResult> {
   replaceTransport();
   forgetCompiledScripts();
+  testedInvariants.clear();
+  couldFail('the server does not throw');
   const world = new World(options);
   const rejections: unknown[] = [];
   const rejected = (reason: unknown): void => void rejections.push(reason);
@@ -219,7 +224,8 @@ function resultOf(seed: number, world: World, violation: BrokenInvariant | undef
     absurdClockTokens: world.tokens.unflooredCount,
   };
   const gaps = gapsOf(counts, groups.length);
-  return { seed, hash: scheduler.hash, profile, counts, faultsByKind, violation, gaps };
+  const tested = new Set(testedInvariants);
+  return { seed, hash: scheduler.hash, profile, counts, faultsByKind, violation, tested, gaps };
 }
 
 /** Returns the events that are missing. Without them, a run proves nothing. */

@@ -3,6 +3,7 @@ import { preferredLeader } from '../../src/cluster/leadership.ts';
 import { statusReply } from '../../src/commands/server/fencepost.ts';
 import { NO_REPLICA, nodeOf } from '../../src/raft/types.ts';
 import type { Prng } from '../harness/prng.ts';
+import type { Invariant } from './invariants.ts';
 import type { SimNode } from './sim-node.ts';
 import { SteadyClient } from './steady-client.ts';
 import { check } from './violation.ts';
@@ -223,7 +224,7 @@ export class SickParts {
    * Checks that every node says "ok". A recovered node may get a partition back at any moment, and
    * the status rightly shows no leader during that election, so the check waits for its end.
    */
-  #checkOk(invariant: string, waitedMs = 0): void {
+  #checkOk(invariant: Invariant, waitedMs = 0): void {
     if (waitedMs < transferMs && this.#isLeadershipReturning) {
       this.#after(timing.tickMs, () => this.#checkOk(invariant, waitedMs + timing.tickMs));
       return;

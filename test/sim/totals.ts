@@ -1,4 +1,8 @@
+import { generalInvariants, type Invariant, partialInvariants } from './invariants.ts';
+import type { SimOptions } from './options.ts';
 import type { RunCounts, RunResult } from './run.ts';
+
+export type CountedResult = Omit<RunResult, 'seed' | 'hash' | 'profile'>;
 
 /** Adds up the results of all seeds. */
 export class Totals {
@@ -8,8 +12,17 @@ export class Totals {
   #seedCount = 0;
   #failedCount = 0;
   #provingCount = 0;
+  /** For each invariant that this kind of search must test, the seeds in which it could fail. */
+  readonly #testCounts: Map<Invariant, number>;
+  readonly #needsEveryInvariant: boolean;
 
-  add(result: RunResult): void {
+  constructor({ focus, everyInvariant }: Pick<SimOptions, 'focus' | 'everyInvariant'>) {
+    const invariants = focus === 'partial' ? partialInvariants : generalInvariants;
+    this.#testCounts = new Map(invariants.map((invariant) => [invariant, 0]));
+    this.#needsEveryInvariant = everyInvariant;
+  }
+
+  add(result: CountedResult): void {
     this.#seedCount += 1;
     if (result.violation !== undefined) this.#failedCount += 1;
     if (result.gaps.length === 0) this.#provingCount += 1;
@@ -17,15 +30,18 @@ export class Totals {
     for (const [kind, count] of result.faultsByKind) {
       this.#faults.set(kind, (this.#faults.get(kind) ?? 0) + count);
     }
+    for (const [invariant, count] of this.#testCounts) {
+      if (result.tested.has(invariant)) this.#testCounts.set(invariant, count + 1);
+    }
     // The cast is safe: these are the keys of an object of this type.
     for (const name of Object.keys(result.counts) as (keyof RunCounts)[]) {
       this.#counts.set(name, this.#get(name) + result.counts[name]);
     }
   }
 
-  /** Whether at least one run had all required kinds of events. */
+  /** Whether a run had all required kinds of events, and the runs tested enough invariants. */
   get proves(): boolean {
-    return this.#provingCount > 0;
+    return this.#provingCount > 0 && this.#missingInvariants().length === 0;
   }
 
   /** @param cpuMs the total CPU time */
@@ -38,6 +54,7 @@ export class Totals {
       .filter(([name]) => name !== 'simulatedMs')
       .map(([name, count]) => `${name} ${Math.round(count)}`);
     const lines = [
+      ...this.#describeInvariants(),
       `${this.#seedCount} seeds, ${hours} simulated hours in ${seconds} s of processor time ` +
         `(${Math.round(simulatedMs / cpuMs)}x real time a core), ` +
         `${this.#failedCount === 0 ? 'no violation' : `violations in ${this.#failedCount}`}`,
@@ -48,8 +65,24 @@ export class Totals {
       const gaps = [...this.#gaps].map(([gap, count]) => `${gap} in ${count}`).join(', ');
       lines.push(`${this.#provingCount} seeds prove something; ${gaps}`);
     }
-    if (!this.proves) lines.push('THIS RUN PROVES NOTHING');
+    if (this.#provingCount === 0) lines.push('THIS RUN PROVES NOTHING');
+    for (const invariant of this.#missingInvariants()) lines.push(`NEVER TESTED: ${invariant}`);
     return lines.join('\n');
+  }
+
+  /** Returns a table with the rarest invariants first. A single seed gets only the last line. */
+  #describeInvariants(): readonly string[] {
+    const rows = [...this.#testCounts].sort(([, left], [, right]) => left - right);
+    const testedCount = rows.filter(([, count]) => count > 0).length;
+    const summary = `${testedCount} of ${rows.length} invariants could have failed`;
+    if (this.#seedCount === 1) return [summary];
+    const table = rows.map(([invariant, count]) => `${`${count}`.padStart(7)}  ${invariant}`);
+    return ['  seeds  invariant that could have failed in them', ...table, summary];
+  }
+
+  #missingInvariants(): readonly Invariant[] {
+    if (!this.#needsEveryInvariant) return [];
+    return [...this.#testCounts].filter(([, count]) => count === 0).map(([invariant]) => invariant);
   }
 
   #get(name: keyof RunCounts): number {

@@ -1,20 +1,22 @@
+import type { Invariant } from './invariants.ts';
+
 /** A violated invariant in a simulated cluster. */
 export class Violation extends Error {
   override readonly name = 'Violation';
   /** The name of the invariant, which is the same in every run. */
-  readonly invariant: string;
+  readonly invariant: Invariant;
 
-  constructor(invariant: string, details: string) {
+  constructor(invariant: Invariant, details: string) {
     super(`${invariant}: ${details}`);
     this.invariant = invariant;
   }
 }
 
 /** The invariants that the current run could have violated. */
-export const testedInvariants = new Set<string>();
+export const testedInvariants = new Set<Invariant>();
 
 /** Records that the run has reached a state in which a faulty server would violate `invariant`. */
-export function couldFail(invariant: string): void {
+export function couldFail(invariant: Invariant): void {
   testedInvariants.add(invariant);
 }
 
@@ -25,7 +27,7 @@ export function couldFail(invariant: string): void {
  */
 export function check(
   condition: boolean,
-  invariant: string,
+  invariant: Invariant,
   details: () => string,
 ): asserts condition {
   couldFail(invariant);
