@@ -1,6 +1,6 @@
 import fs from 'node:fs';
 import path from 'node:path';
-import { afterEach, expect, test, vi } from 'vitest';
+import { expect, test } from 'vitest';
 import { saveBackup } from '../../src/cli/operate/backup.ts';
 import { deleteFounding, storeFounding } from '../../src/cluster/bootstrap.ts';
 import { FolderMark, markRepaired } from '../../src/recovery/folder-mark.ts';
@@ -21,9 +21,9 @@ import { UnsyncedFiles } from './unsynced-files.ts';
  * LevelDB writes from native code; see `level-state.test.ts`.
  */
 
-afterEach(() => void vi.restoreAllMocks());
-
 const peers = new Map([1, 2, 3].map((nodeId) => [nodeId, `node-${nodeId}:17379`]));
+/** Timers that never fire, because the store would otherwise save its floor in the background. */
+const timers = { nowMs: () => 0, after: () => () => undefined };
 const clusterId = 'cd'.repeat(16);
 
 function emptyFolder(): string {
@@ -69,7 +69,7 @@ test.each(['on-loop', 'asynchronous'] as const)(
   async (mode) => {
     const files = new UnsyncedFiles();
     const folder = temporaryFolder();
-    const store = await openStore({ folder, mode, segmentBytes: 1024 });
+    const store = await openStore({ folder, mode, timers, segmentBytes: 1024 });
     // The next segment is prepared in the background, and nothing depends on it until it is used.
     const risks = () => files.risks.filter((name) => path.basename(name) !== 'spare');
     expect(risks()).toEqual([]);
@@ -91,7 +91,7 @@ test('a restarted store syncs the end of its log before it relies on it', async 
   fs.cpSync(folder, killed, { recursive: true });
   await store.close();
   const files = new UnsyncedFiles([segmentPath(killed, 1), path.join(killed, 'log')]);
-  const restarted = await openStore({ folder: killed, segmentBytes: 1024 });
+  const restarted = await openStore({ folder: killed, timers, segmentBytes: 1024 });
   expect(files.risks).toEqual([]);
   await restarted.close();
 });

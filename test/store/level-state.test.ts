@@ -21,7 +21,6 @@ test('a batch is synced, because the log that it replaces is deleted afterwards'
 
 test('an opened database has synced the name of its new manifest', async () => {
   const folder = temporaryFolder();
-  onTestFinished(() => void vi.restoreAllMocks());
   const files = new UnsyncedFiles([folder]);
   const state = await openLevelState(folder);
   expect(files.risks).toEqual([]);

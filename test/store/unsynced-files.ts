@@ -1,10 +1,11 @@
 import fs from 'node:fs';
+import { syncBuiltinESMExports } from 'node:module';
 import path from 'node:path';
-import { vi } from 'vitest';
+import { onTestFinished, vi } from 'vitest';
 
 /**
  * Watches the calls of `node:fs`, and lists the changes that a power cut could undo. A file is
- * unsynced after a write, and a folder after a change of its names. The test restores the mocks.
+ * unsynced after a write, and a folder after a change of its names.
  */
 export class UnsyncedFiles {
   /** For the target of each renaming, the paths that were unsynced just before. */
@@ -21,6 +22,12 @@ export class UnsyncedFiles {
     this.#watchDescriptors();
     this.#watchNames();
     this.#watchPromises();
+    // Code that imports a function by name would otherwise keep the original.
+    syncBuiltinESMExports();
+    onTestFinished(() => {
+      vi.restoreAllMocks();
+      syncBuiltinESMExports();
+    });
   }
 
   /** The files that got their name before their content was durable, and the unsynced paths. */
