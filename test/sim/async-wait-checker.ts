@@ -2,7 +2,7 @@ import { findHold } from '../../src/keyspace/holders.ts';
 import type { Reply } from '../../src/resp/reply.ts';
 import type { LeaseBook } from './lease-book.ts';
 import { hadNoEffect } from './reply-checker.ts';
-import { check } from './violation.ts';
+import { check, Violation } from './violation.ts';
 
 /** A wait with `ASYNC`. Each has its own owner. */
 export interface SentWait {
@@ -62,7 +62,7 @@ export class AsyncWaitChecker {
 
   /** Called for each owner of a committed lease. */
   granted(owner: string): void {
-    check(!this.#ended.has(owner), cancellation, () => `${owner} gets a lock`);
+    if (this.#ended.has(owner)) throw new Violation(cancellation, `${owner} gets a lock`);
     const wait = this.#open.get(owner);
     if (wait !== undefined) wait.wasGranted = true;
   }

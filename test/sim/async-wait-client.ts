@@ -6,7 +6,7 @@ import type { Profile } from './profile.ts';
 import { answerOfError, type ReplyChecker, type Span } from './reply-checker.ts';
 import { ownerCountMaxOf, permitsKey, sharedKey } from './sim-client.ts';
 import type { TrustBook } from './trust-book.ts';
-import { check } from './violation.ts';
+import { check, Violation } from './violation.ts';
 
 export interface AsyncWaitClientOptions extends ConnectionOptions {
   readonly profile: Pick<Profile, 'keyCount' | 'thinkMs' | 'ttlMsMax'>;
@@ -118,8 +118,8 @@ export class AsyncWaitClient {
       call.queuedAtMicros = span.readAtMicros;
       this.#pollLater();
       this.#whileConnected(waitMsMax + patienceMs, () => {
-        const hangs = this.#waiting.has(id) && port.wasHealthySince(nodeId, call.sentAtMicros);
-        check(!hangs, oneResult, () => `${args.join(' ')} hangs at node ${nodeId}`);
+        if (!port.wasHealthySince(nodeId, call.sentAtMicros)) return;
+        check(!this.#waiting.has(id), oneResult, () => `${args.join(' ')} hangs at node ${nodeId}`);
       });
     });
     if (!prng.oneIn(3)) return;
@@ -155,9 +155,10 @@ export class AsyncWaitClient {
     const { prng, port, checker, trust } = this.#options;
     this.#waiting.delete(id);
     if (result.kind === 'error') {
-      const describe = (): string => `${call.args.join(' ')} got ${result.text}`;
-      const isHealthy = port.wasFlawlessSince(span.readAtMicros);
-      check(!isHealthy, 'a healthy cluster gives no error', describe);
+      if (port.wasFlawlessSince(span.readAtMicros)) {
+        const details = `${call.args.join(' ')} got ${result.text}`;
+        throw new Violation('a healthy cluster gives no error', details);
+      }
       if (answerOfError(call, result.text).kind === 'down') trust.refused(call.owner);
     } else if (result.kind !== 'null') this.#checkGrant(call, result, span);
     if (call.isCancelled) return;

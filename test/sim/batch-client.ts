@@ -1,7 +1,7 @@
 import { array, bulk, NULL, OK, ONE, type Reply } from '../../src/resp/reply.ts';
 import { ClientConnection, type ConnectionOptions } from './client-connection.ts';
 import type { LeaseBook } from './lease-book.ts';
-import { check } from './violation.ts';
+import { check, couldFail, Violation } from './violation.ts';
 
 export interface BatchClientOptions extends ConnectionOptions {
   readonly thinkMs: number;
@@ -139,7 +139,8 @@ export class BatchClient {
       mayWait && reply.kind === 'null' && !this.#options.port.wasFlawlessSince(this.#sentAtMicros);
     if (reply.kind === 'error') {
       const isDocumented = /^((CLUSTERDOWN|LATE|UNCERTAIN|UNBLOCKED) |ERR .* lost with the leader)/;
-      check(isDocumented.test(reply.text), getsItsReply, () => `${name} got ${reply.text}`);
+      if (!isDocumented.test(reply.text))
+        throw new Violation(getsItsReply, `${name} got ${reply.text}`);
     }
     this.#isDisturbed ||= isLate || reply.kind === 'error';
     if (this.#isDisturbed) return;
@@ -156,6 +157,7 @@ export class BatchClient {
     this.start();
     if (!isOrderly || this.#isDisturbed) return;
     counts.batches += 1;
+    couldFail(getsItsReply);
     const [[args] = []] = this.#unanswered;
     if (args === undefined) return;
     const race = this.#race;
@@ -165,7 +167,7 @@ export class BatchClient {
     this.#keys = this.#keys.filter((key) => key !== race.key);
     scheduler.after(settleMicros, () => {
       const isKept = book.leaseAt(0, race.key, Number.POSITIVE_INFINITY) !== undefined;
-      check(isKept || !race.isPushed, getsItsReply, () => `BLPOP ${race.key} took the element`);
+      if (race.isPushed) check(isKept, getsItsReply, () => `BLPOP ${race.key} took the element`);
       this.#keys.push(race.key);
     });
   }

@@ -18,10 +18,11 @@ export type OnRead = (find: () => Circumstances) => void;
 
 /** Checks that a reply leaves the outcome open only in the cases that docs/guarantees.md lists. */
 export function checkCertainty(args: readonly string[], reply: Reply, seen: Circumstances): void {
-  if (reply.kind !== 'error' || !/^(UNCERTAIN|UNBLOCKED) /.test(reply.text)) return;
-  if (isPartlyLateFlush(args, reply)) return;
-  check(mayBeUncertain(seen), 'an outcome is uncertain only in the documented cases', () => {
-    return `${args.join(' ')} got ${reply.text} after ${Math.round(seen.waitedMs)} ms`;
+  if (mayBeUncertain(seen) || isPartlyLateFlush(args, reply)) return;
+  const text = reply.kind === 'error' ? reply.text : '';
+  const isUncertain = /^(UNCERTAIN|UNBLOCKED) /.test(text);
+  check(!isUncertain, 'an outcome is uncertain only in the documented cases', () => {
+    return `${args.join(' ')} got ${text} after ${Math.round(seen.waitedMs)} ms`;
   });
 }
 

@@ -2,7 +2,7 @@ import type { Reply } from '../../src/resp/reply.ts';
 import { ClientConnection, type ConnectionOptions } from './client-connection.ts';
 import type { Listener, MessageChecker } from './message-checker.ts';
 import type { Span } from './reply-checker.ts';
-import { Violation } from './violation.ts';
+import { check, Violation } from './violation.ts';
 
 export interface ChannelClientOptions extends ConnectionOptions {
   readonly thinkMs: number;
@@ -56,9 +56,9 @@ export class ChannelClient {
     // Messages can arrive before the confirmation, as soon as the node has processed SUBSCRIBE.
     this.#listener = checker.listens(nodeId, channel);
     this.#connection.ask(['SUBSCRIBE', channel], (reply) => {
-      if (reply.kind !== 'push') {
-        throw new Violation('a reply matches its request', `SUBSCRIBE got ${reply.kind}`);
-      }
+      check(reply.kind === 'push', 'a reply matches its request', () => {
+        return `SUBSCRIBE got ${reply.kind}`;
+      });
       this.#think();
     });
   }
@@ -105,7 +105,7 @@ export class ChannelClient {
       item.kind === 'bulk' ? item.value : '',
     );
     const known = word === 'message' && channel === listener.channel && message !== undefined;
-    if (!known) throw new Violation('a message arrives on its own channel', JSON.stringify(reply));
+    check(known, 'a message arrives on its own channel', () => JSON.stringify(reply));
     this.#options.checker.heard(listener, message);
   }
 

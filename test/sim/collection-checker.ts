@@ -51,6 +51,8 @@ export class CollectionChecker {
 
   /** Checks at the end of a run that no acknowledged element is missing. */
   finish(): void {
+    // Lost replies could explain the loss of every element.
+    if (this.#pushed.size <= this.#openPopCount) return;
     const waiting = queueKeys.flatMap((key) => {
       const lease = this.#book.leaseAt(0, key, Number.POSITIVE_INFINITY);
       return lease === undefined ? [] : stringsOf(lease);

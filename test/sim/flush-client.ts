@@ -1,6 +1,6 @@
 import type { Reply } from '../../src/resp/reply.ts';
 import { ClientConnection, type ConnectionOptions } from './client-connection.ts';
-import { Violation } from './violation.ts';
+import { check } from './violation.ts';
 
 export interface FlushClientOptions extends ConnectionOptions {
   readonly thinkMs: number;
@@ -73,6 +73,7 @@ export class FlushClient {
 }
 
 function checkError(reply: Reply): void {
-  if (reply.kind !== 'error' || /^(CLUSTERDOWN|LATE|UNCERTAIN|LOCKED) /.test(reply.text)) return;
-  throw new Violation('only documented errors occur', reply.text);
+  if (reply.kind !== 'error') return;
+  const isDocumented = /^(CLUSTERDOWN|LATE|UNCERTAIN|LOCKED) /.test(reply.text);
+  check(isDocumented, 'only documented errors occur', () => reply.text);
 }

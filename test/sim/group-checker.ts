@@ -12,7 +12,7 @@ import { EditResolver } from './edit-resolver.ts';
 import type { LeaseBook } from './lease-book.ts';
 import { type Leading, MemberChecker } from './member-checker.ts';
 import { type RecoveredLog, ReplicaLog } from './replica-log.ts';
-import { check } from './violation.ts';
+import { check, couldFail, Violation } from './violation.ts';
 
 /** An entry. By Log Matching (Figure 3.2), its index and term identify it. */
 interface Place {
@@ -218,7 +218,8 @@ export class GroupChecker {
         previousTerm === undefined
           ? undefined
           : this.#places.get(placeKey(entry.index - 1, previousTerm));
-      const fell = previous !== undefined && previous.entry.timeMs > entry.timeMs;
+      if (previous === undefined) return;
+      const fell = previous.entry.timeMs > entry.timeMs;
       check(!fell, 'log time never decreases', () => `${this.#name} at ${describe(entry)}`);
       return;
     }
@@ -236,10 +237,12 @@ export class GroupChecker {
     const { term, self } = raft;
     seen.leadsTerm = term;
     const other = this.#leaders.get(term);
-    check(other === undefined || other === self, 'one leader per term', () => {
-      return `${this.#name} has the leaders ${other} and ${self} in term ${term}`;
-    });
-    if (other !== undefined) return;
+    if (other === self) return;
+    if (other !== undefined) {
+      const details = `${this.#name} has the leaders ${other} and ${self} in term ${term}`;
+      throw new Violation('one leader per term', details);
+    }
+    if (raft.configuration.voters.length > 1) couldFail('one leader per term');
     this.#leaders.set(term, self);
     this.members.checkElected(raft, seen.log);
     this.counts.leaders += 1;
@@ -258,8 +261,8 @@ export class GroupChecker {
       const term = seen.log.findTerm(index);
       const known = this.#committed[index - 1];
       if (known !== undefined) {
-        const same = index <= seen.log.baseIndex || term === known.entry.term;
-        check(same, 'state machine safety', () => {
+        if (index <= seen.log.baseIndex) continue;
+        check(term === known.entry.term, 'state machine safety', () => {
           return `node ${nodeId} commits ${index} of term ${term}, not ${describe(known.entry)}`;
         });
         continue;
@@ -316,7 +319,10 @@ export class GroupChecker {
     if (this.#corruptedIds?.has(nodeId)) return;
     const { committed: state } = partition.keyspace;
     const digest = `${state.stateDigest}/${state.lastToken}`;
-    if (committed.digest === '') committed.digest = digest;
+    if (committed.digest === '') {
+      committed.digest = digest;
+      return;
+    }
     check(committed.digest === digest, 'equal state at the same applied index', () => {
       return `node ${nodeId} has ${digest} at ${index} of ${this.#name}, not ${committed.digest}`;
     });

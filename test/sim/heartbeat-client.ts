@@ -1,6 +1,6 @@
 import type { Reply } from '../../src/resp/reply.ts';
 import { ClientConnection, type ConnectionOptions } from './client-connection.ts';
-import { check } from './violation.ts';
+import { check, couldFail, Violation } from './violation.ts';
 
 export interface HeartbeatClientOptions extends ConnectionOptions {
   /** How much faster or slower than real time the clock of a node can run. */
@@ -22,6 +22,8 @@ const reconnectMicros = 300_000;
 
 /** The time for the ticks that notice a heartbeat and the silence, and for long turns. */
 const noticeMs = 1_000;
+
+const silenceEndsLock = 'a silent holder loses its lock after the time to live';
 
 /**
  * Competes for a lock with `SESSION HEARTBEAT` in database 10, sends heartbeats for a while, and
@@ -87,17 +89,19 @@ export class HeartbeatClient {
     tenure.isAlive = false;
     this.#after(tenure, Math.ceil(tenure.ttlMs / (1 - drift)) + noticeMs, () => {
       const { nodeId = 0 } = this.#connection;
-      const isExcused = !port.wasHealthySince(nodeId, tenure.activeAtMicros);
-      check(isExcused, 'a silent holder loses its lock after the time to live', () => {
-        return `${tenure.owner} still holds ${key} at node ${nodeId}`;
-      });
+      if (port.wasHealthySince(nodeId, tenure.activeAtMicros)) {
+        throw new Violation(
+          silenceEndsLock,
+          `${tenure.owner} still holds ${key} at node ${nodeId}`,
+        );
+      }
       this.#connection.disconnect();
       this.start();
     });
   }
 
   #checkSilence(): void {
-    const { scheduler, drift } = this.#options;
+    const { scheduler, drift, port } = this.#options;
     if (this.#tenure === undefined) return;
     const { owner, ttlMs, activeAtMicros, isAlive } = this.#tenure;
     const silenceMs = (scheduler.nowMicros - activeAtMicros) / 1_000;
@@ -106,14 +110,19 @@ export class HeartbeatClient {
     check(isDue, 'a holder keeps its lock for the time to live after a heartbeat', () => {
       return `${owner} loses ${key} after ${silenceMs} ms, not ${ttlMs}`;
     });
+    const { nodeId } = this.#connection;
+    if (nodeId !== undefined && port.wasHealthySince(nodeId, activeAtMicros)) {
+      couldFail(silenceEndsLock);
+    }
   }
 
   #ask(tenure: Tenure, args: readonly string[], then: (reply: Reply) => void): void {
     tenure.activeAtMicros = this.#options.scheduler.nowMicros;
     this.#connection.ask(args, (reply, { answeredAtMicros }) => {
-      const isDocumented =
-        reply.kind !== 'error' || /^(CLUSTERDOWN|LATE|UNCERTAIN|UNBLOCKED) /.test(reply.text);
-      check(isDocumented, 'only documented errors occur', () => JSON.stringify(reply));
+      if (reply.kind === 'error') {
+        const isDocumented = /^(CLUSTERDOWN|LATE|UNCERTAIN|UNBLOCKED) /.test(reply.text);
+        check(isDocumented, 'only documented errors occur', () => JSON.stringify(reply));
+      }
       tenure.activeAtMicros = answeredAtMicros;
       then(reply);
     });

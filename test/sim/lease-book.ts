@@ -12,7 +12,7 @@ import { isProgramKey } from './programs.ts';
 import type { Scheduler } from './scheduler.ts';
 import { wordsOf } from './state-trace.ts';
 import type { TokenChecker } from './token-checker.ts';
-import { check } from './violation.ts';
+import { check, Violation } from './violation.ts';
 
 /** The state of a key from one commit to the next. */
 export interface Version {
@@ -232,13 +232,11 @@ export class LeaseBook {
     const isLock = lease.db < limits.databaseCount && !isData && !isProgramKey(lease.key);
     // `PlainDelClient` marks its job as done, which must keep the key taken for as long.
     const isDone = lease.value === 'done' && lease.expiresAtMs === holder?.expiresAtMs;
-    check(
-      holder === undefined || !group.keepsLocks || joins || isDone || !isLock,
-      'a lock never has two holders by log time',
-      () => {
-        return `${lease.key} is granted to ${lease.value} while ${holder?.value} holds it`;
-      },
-    );
+    // `ReplyChecker` counts this invariant as tested, when a held lock rejects an acquisition.
+    if (holder !== undefined && group.keepsLocks && isLock && !joins && !isDone) {
+      const details = `${lease.key} is granted to ${lease.value} while ${holder.value} holds it`;
+      throw new Violation('a lock never has two holders by log time', details);
+    }
     check(lease.token === group.lastToken + 1, 'tokens increase by one', () => {
       return `${lease.key} gets token ${lease.token} after ${group.lastToken}`;
     });
@@ -258,8 +256,10 @@ export class LeaseBook {
         return `${lease.key}: ${holder?.type}/${holder?.token} to ${lease.type}/${lease.token}`;
       },
     );
-    const isKept = lease.type === 'holders' || (isSame && keepsNames(holder, lease));
-    check(isKept, 'a collection gets a new token when it loses an owner', () => lease.key);
+    if (lease.type !== 'holders') {
+      const isKept = keepsNames(holder, lease);
+      check(isKept, 'a collection gets a new token when it loses an owner', () => lease.key);
+    }
     this.#add(lease.db, lease.key, { ...made, lease });
   }
 

@@ -64,11 +64,15 @@ export class DatabaseListClient {
       const rivalToken = this.#largestToken;
       this.#readToken(list, owner, (token) => {
         const describe = (): string => `${owner} read ${token} after ${rivalToken}`;
-        if (token === null && scheduler.nowMicros < untilMicros) {
-          check(2 * countOf(replies, 'simple') <= list.length, 'a majority has a token', describe);
-        } else if (typeof token === 'number') {
+        const isHeld = 2 * countOf(replies, 'simple') > list.length;
+        if (token !== undefined && isHeld && scheduler.nowMicros < untilMicros) {
+          check(token !== null, 'a majority has a token', describe);
+        }
+        if (token !== undefined && 2 * countOf(replies, 'null') >= list.length) {
+          check(token === null, 'a minority has no token', describe);
+        }
+        if (typeof token === 'number') {
           check(token > rivalToken, "a list's tokens increase", describe);
-          check(2 * countOf(replies, 'null') < list.length, 'a minority has no token', describe);
           this.#largestToken = Math.max(this.#largestToken, token);
         }
         const isCertain = countOf(replies, 'simple') + countOf(replies, 'null') === list.length;
@@ -83,7 +87,9 @@ export class DatabaseListClient {
     askAll(list, ['DELIFEQ', key, owner], (replies) => {
       this.#readToken(list, owner, (token) => {
         const isReleased = isCertain && 2 * countOf(replies, 'integer') >= list.length;
-        check(!isReleased || typeof token !== 'number', 'a released lock is free', () => owner);
+        if (isReleased && token !== undefined) {
+          check(token === null, 'a released lock is free', () => owner);
+        }
         scheduler.after(prng.below(3_000_000), () => this.#attempt(list));
       });
     });
@@ -140,7 +146,7 @@ export class PlainDelClient {
         askAll(this.#list, weaken, (replies) => {
           const isHeld = scheduler.nowMicros < untilMicros;
           const hasRun = countOf(replies, 'integer') > 0;
-          check(!(isHeld && hasRun), "only its owner weakens a list's lease", () => `${weaken}`);
+          if (isHeld) check(!hasRun, "only its owner weakens a list's lease", () => `${weaken}`);
           if (isOverwritten) this.#awaitExpiry(name);
           else this.#release(name, owner, countOf(grants, 'simple') === 3);
         });
@@ -163,8 +169,9 @@ export class PlainDelClient {
   #awaitExpiry(name: string): void {
     const { scheduler, prng } = this.#options;
     prng.pick(this.#list).ask(['PTTL', name], (reply) => {
-      const isLeft = reply?.kind === 'integer' && reply.value === -1;
-      check(!isLeft, 'an overwritten lease still expires', () => name);
+      if (reply?.kind === 'integer') {
+        check(reply.value !== -1, 'an overwritten lease still expires', () => name);
+      }
       scheduler.after(prng.below(6_000_000), () => this.start());
     });
   }
@@ -179,7 +186,9 @@ export class PlainDelClient {
       check(!isRefused(replies), 'the port runs a release that checks its owner', () => name);
       prng.pick(this.#list).ask(['GET', name], (reply) => {
         const isReleased = isCertain && countOf(replies, 'integer') > 1;
-        check(!isReleased || reply?.kind !== 'bulk', 'a released lock is free', () => name);
+        if (isReleased && reply !== undefined && reply.kind !== 'error') {
+          check(reply.kind !== 'bulk', 'a released lock is free', () => name);
+        }
         scheduler.after(prng.below(6_000_000), () => this.start());
       });
     });

@@ -3,11 +3,12 @@ import {
   type Configuration,
   type Entry,
   type HardState,
+  NO_REPLICA,
   nodeOf,
   type ReplicaId,
 } from '../../src/raft/types.ts';
 import type { ReplicaLog } from './replica-log.ts';
-import { check } from './violation.ts';
+import { check, couldFail, Violation } from './violation.ts';
 
 interface Change {
   readonly index: number;
@@ -57,11 +58,12 @@ export class MemberChecker {
   voted(voter: ReplicaId, { term, votedFor }: HardState): void {
     const votes = this.#votes.get(term) ?? new Map<ReplicaId, ReplicaId>();
     this.#votes.set(term, votes);
-    const before = votes.get(voter) ?? votedFor;
-    const kept = before === 0 || before === votedFor;
-    check(kept, 'one vote per term', () => {
-      return `replica ${voter} of ${this.#name} votes for ${before} and ${votedFor} in ${term}`;
-    });
+    const before = votes.get(voter) ?? NO_REPLICA;
+    if (before !== NO_REPLICA && before !== votedFor) {
+      const twice = `votes for ${before} and ${votedFor} in ${term}`;
+      throw new Violation('one vote per term', `replica ${voter} of ${this.#name} ${twice}`);
+    }
+    if (votedFor !== NO_REPLICA && votedFor !== voter) couldFail('one vote per term');
     votes.set(voter, votedFor);
   }
 

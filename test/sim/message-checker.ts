@@ -1,5 +1,5 @@
 import type { Effect } from '../../src/keyspace/effect.ts';
-import { check } from './violation.ts';
+import { check, Violation } from './violation.ts';
 
 export type Published = Extract<Effect, { kind: 'publish' }>;
 
@@ -42,8 +42,9 @@ export class MessageChecker {
     const messages = this.#channels.get(channel) ?? new Map<string, Message>();
     this.#channels.set(channel, messages);
     check(!messages.has(message), 'a message is published once', () => `${message} of ${channel}`);
-    const unasked = this.#refused.has(message);
-    check(!unasked, 'a rejected message is never published', () => `${message} of ${channel}`);
+    if (this.#refused.has(message)) {
+      throw new Violation('a rejected message is never published', `${message} of ${channel}`);
+    }
     messages.set(message, { place: messages.size + 1, committedAtMicros: this.#now() });
     this.committedCount += 1;
   }
@@ -100,11 +101,12 @@ export class MessageChecker {
     const where = (): string => `${message} of ${channel} at node ${nodeId}`;
     check(known !== undefined, 'only committed messages are delivered', where);
     const { place } = known;
-    check(place > lastHeard, 'messages are delivered once and in order', where);
-    const follows = lastHeard === 0 || place === lastHeard + 1 || place <= mayMissUpTo + 1;
-    check(follows, 'no message is skipped', () => {
-      return `${where()} is message ${place}, after message ${lastHeard}`;
-    });
+    if (lastHeard > 0) {
+      check(place > lastHeard, 'messages are delivered once and in order', where);
+      check(place <= Math.max(lastHeard, mayMissUpTo) + 1, 'no message is skipped', () => {
+        return `${where()} is message ${place}, after message ${lastHeard}`;
+      });
+    }
     listener.lastHeard = place;
     this.heardCount += 1;
   }

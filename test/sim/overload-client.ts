@@ -50,8 +50,9 @@ export class OverloadClient {
     const checkExtension = (reply: Reply): void => {
       const isReported = profile.nodeCount === 1 || port.wasFlawlessSince(sentMicros);
       const isCovered = isReported && scheduler.nowMs - sentMs < waitMsMax;
-      const isLost = reply.kind === 'null';
-      check(!isLost || !isCovered, 'no lease expires while its extension waits', () => key);
+      if (isCovered && reply.kind !== 'error') {
+        check(reply.kind !== 'null', 'no lease expires while its extension waits', () => key);
+      }
       connection.disconnect();
       this.start();
     };

@@ -3,7 +3,7 @@ import type { Reply } from '../../src/resp/reply.ts';
 import { ClientConnection, type ConnectionOptions } from './client-connection.ts';
 import { answerOfError, type Span } from './reply-checker.ts';
 import { type TrustBook, untilOf } from './trust-book.ts';
-import { check } from './violation.ts';
+import { check, couldFail } from './violation.ts';
 import { type Claim, redlockKeys, setKey, type VoteChecker } from './vote-checker.ts';
 
 export interface RedlockClientOptions extends ConnectionOptions {
@@ -157,8 +157,9 @@ export class RedlockClient {
       let count = 0;
       for (const nodeId of job.list) {
         this.#send(job, nodeId, 'extend', job.sleeperTtlMs, (isDone, span) => {
-          if (!isDone || scheduler.nowMicros >= untilMicros) return;
-          if (checker.ranAfter(job.key, token, span)) count += 1;
+          if (isDone === undefined || scheduler.nowMicros >= untilMicros) return;
+          if (!checker.ranAfter(job.key, token, span)) return;
+          if (isDone) count += 1;
           check(2 * count <= job.list.length, 'a lost lock is never extended', () => job.owner);
         });
       }
@@ -313,10 +314,11 @@ export class RedlockClient {
       if (action !== 'acquire') job.granted.delete(nodeId);
       if (action === 'acquire' && isDone === false && isFirst && !job.hasReleased)
         checker.refused(job, span);
+      const { readAtMicros = 0, untilMicros = 0 } = job.granted.get(nodeId) ?? {};
+      const isRepeated = span.answeredAtMicros < untilMicros;
+      if (isRepeated && isDone === false) couldFail('a node grants a lease only once');
       if (action === 'acquire' && isDone && job.key !== setKey) {
-        const { readAtMicros = 0, untilMicros = 0 } = job.granted.get(nodeId) ?? {};
-        if (span.answeredAtMicros < untilMicros)
-          checker.grantedTwice(job, { ...span, readAtMicros });
+        if (isRepeated) checker.grantedTwice(job, { ...span, readAtMicros });
         job.granted.set(nodeId, { ...span, untilMicros: untilOf(ttlMs, span.readAtMicros) });
         if (prng.oneIn(strikeOneIn)) strikeNow();
       }

@@ -98,26 +98,32 @@ export class ReplicaLog {
    * Records the log that a process recovered, and checks that no durable entry is missing.
    */
   recovered({ hardState, baseIndex, entries }: RecoveredLog): void {
-    const lastIndex = entries.at(-1)?.index ?? baseIndex;
-    const installed = baseIndex > 0 && baseIndex === this.#installingIndex;
-    const durableIndex = installed ? baseIndex : this.#durableIndex;
-    const known = this.findTerm(durableIndex);
-    const found = entries.find(({ index }) => index === durableIndex)?.term;
-    check(lastIndex >= durableIndex, 'durable entries survive a restart', () => {
-      return `the log ends at ${lastIndex}, ${durableIndex} was durable`;
-    });
-    const same = durableIndex <= baseIndex || known === undefined || found === known;
-    check(same, 'durable entries survive a restart', () => {
-      return `entry ${durableIndex} has term ${found}, ${known} was durable`;
-    });
+    this.#checkEntries(baseIndex, entries);
     this.#checkVote(hardState);
     this.#baseIndex = baseIndex;
     this.#terms = entries.map(({ term }) => term);
     // Opening the log syncs all of it.
-    this.#durableIndex = lastIndex;
+    this.#durableIndex = entries.at(-1)?.index ?? baseIndex;
+  }
+
+  #checkEntries(baseIndex: number, entries: readonly Entry[]): void {
+    const durableIndex = this.#durableIndex;
+    const isInstalled = baseIndex > 0 && baseIndex === this.#installingIndex;
+    if (durableIndex === 0 || isInstalled) return;
+    const lastIndex = entries.at(-1)?.index ?? baseIndex;
+    check(lastIndex >= durableIndex, 'durable entries survive a restart', () => {
+      return `the log ends at ${lastIndex}, ${durableIndex} was durable`;
+    });
+    const known = this.findTerm(durableIndex);
+    if (durableIndex <= baseIndex || known === undefined) return;
+    const found = entries.find(({ index }) => index === durableIndex)?.term;
+    check(found === known, 'durable entries survive a restart', () => {
+      return `entry ${durableIndex} has term ${found}, ${known} was durable`;
+    });
   }
 
   #checkVote(hardState: HardState | undefined): void {
+    if (this.#durableTerm === 0) return;
     const term = hardState?.term ?? 0;
     const vote = hardState?.votedFor ?? NO_REPLICA;
     const kept = this.#durableVote === NO_REPLICA || vote === this.#durableVote;

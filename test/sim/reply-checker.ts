@@ -4,7 +4,7 @@ import type { Reply } from '../../src/resp/reply.ts';
 import type { Invariant } from './invariants.ts';
 import type { LeaseBook, Version } from './lease-book.ts';
 import type { Request } from './operation.ts';
-import { check, Violation } from './violation.ts';
+import { check, couldFail, Violation } from './violation.ts';
 
 /** The conclusion that a client draws from a reply. */
 export type Answer =
@@ -61,6 +61,7 @@ export class ReplyChecker {
         const others = ({ lease }: Version): boolean =>
           lease !== undefined && findHold(lease, owner) === undefined;
         explained('only a held lock rejects an acquisition', others);
+        couldFail('a lock never has two holders by log time');
       } else {
         const isLost = ({ lease }: Version): boolean => !lease || !findHold(lease, owner);
         explained('only the owner can extend and release', isLost);
@@ -126,6 +127,7 @@ export function hadNoEffect(text: string): boolean {
 }
 
 export function answerOfError({ args }: Pick<Request, 'args'>, text: string): Answer {
+  couldFail('only documented errors occur');
   if (text.startsWith('UNCERTAIN ')) return { kind: 'unknown' };
   if (hadNoEffect(text)) return { kind: 'down' };
   if (text.startsWith('NOSCRIPT ') && args[0] === 'EVALSHA') return { kind: 'no-script' };
@@ -137,8 +139,9 @@ function tokenOf({ operation, spelling, args }: Request, reply: Reply): number |
   const shows = spelling === 'own' && operation.kind !== 'release';
   if (reply.kind === 'integer') {
     const value = Number(reply.value);
-    check(shows || value === 1, 'a reply matches its request', () => `${args.join(' ')}: ${value}`);
-    return shows ? value : undefined;
+    if (shows) return value;
+    check(value === 1, 'a reply matches its request', () => `${args.join(' ')}: ${value}`);
+    return undefined;
   }
   const fits = reply.kind === 'simple' && reply.text === 'OK' && args[0] === 'SET';
   check(fits, 'a reply matches its request', () => `${args.join(' ')}: ${JSON.stringify(reply)}`);

@@ -4,7 +4,7 @@ import type { TransportOptions } from '../../src/transport/types.ts';
 import type { NemesisOptions } from './nemesis.ts';
 import type { SimDisk } from './sim-disk.ts';
 import type { SimNode } from './sim-node.ts';
-import { check } from './violation.ts';
+import { check, couldFail, Violation } from './violation.ts';
 
 const copyAgeMs = { least: 100, most: 10_000 };
 /** If no proof has arrived after this time, an operator empties the disk. */
@@ -85,16 +85,19 @@ export class RollbackChecker {
   /** Called when a process has opened its data. */
   opened([meta]: readonly Partition[]): void {
     if (meta?.raft.self !== this.#rollback?.self) this.#rollback = undefined;
-    this.#checkGone(this.#rollback?.hasProof !== true);
+    if (this.#rollback?.hasProof === true) this.#checkGone(false);
+    // The peers of a restarted member now decide whether they accept it.
+    if ((meta?.raft.configuration.voters.length ?? 0) < 2 || meta?.raft.lastIndex === 0) return;
+    if (!this.hasSuccessor) couldFail('no node is refused');
+    if (!this.isActive) couldFail('only a node that was rolled back says so');
   }
 
   /** Called when a process has ended on its own. */
   ended(reason: string): void {
     if (this.hasSuccessor) return;
-    check(!reason.startsWith('NOT_ACCEPTED'), 'no node is refused', () => reason);
-    const isReported = reason.includes('was rolled back');
-    check(!isReported || this.isActive, 'only a node that was rolled back says so', () => reason);
-    if (!isReported) return;
+    if (reason.startsWith('NOT_ACCEPTED')) throw new Violation('no node is refused', reason);
+    if (!reason.includes('was rolled back')) return;
+    if (!this.isActive) throw new Violation('only a node that was rolled back says so', reason);
     const { disk, state } = this.#node;
     // The operator follows the advice of a node that couldn't mark its folder.
     if (reason.includes('move the data folder aside')) return this.#node.erase();

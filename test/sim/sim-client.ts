@@ -13,7 +13,7 @@ import type { Answer, ReplyChecker } from './reply-checker.ts';
 import type { Scheduler } from './scheduler.ts';
 import type { SentRequest, SimSocket, SocketEvents } from './sim-socket.ts';
 import type { TrustBook } from './trust-book.ts';
-import { Violation } from './violation.ts';
+import { couldFail, Violation } from './violation.ts';
 
 /** A lock that clients share, or acquire for themselves, and one that several clients can hold. */
 export const sharedKey = 'shared';
@@ -140,7 +140,9 @@ export class SimClient {
     });
     const sent = this.#socket.send(request.args, (reply, span) => {
       const answer = this.#options.checker.check(request, reply, span);
-      if (connection === this.#connection) this.#answered(request, answer, sentAtMicros);
+      if (connection !== this.#connection) return;
+      if (port.wasHealthySince(nodeId, sentAtMicros)) couldFail('no request hangs');
+      this.#answered(request, answer, sentAtMicros);
     });
     const waits = (): boolean =>
       connection === this.#connection && this.#pendingSince === sentAtMicros;

@@ -54,11 +54,14 @@ export class SteadyClient {
     const { key, owner } = lock;
     this.#at(extendedMs + ttlMs / 3, () => {
       this.#send(['KEXTEND', key, owner, `${ttlMs}`], (reply, sentMs) => {
-        if (reply?.kind === 'integer' && reply.value !== 0) return this.#hold(lock, sentMs);
-        check(this.#wasExcusedSince(extendedMs), 'one sick part costs no lock', () => {
-          return `the extension of ${key} at ${sentMs} ms got ${JSON.stringify(reply)}`;
-        });
-        this.#acquire(key);
+        const isExtended = reply?.kind === 'integer' && reply.value !== 0;
+        if (!this.#wasExcusedSince(extendedMs)) {
+          check(isExtended, 'one sick part costs no lock', () => {
+            return `the extension of ${key} at ${sentMs} ms got ${JSON.stringify(reply)}`;
+          });
+        }
+        if (isExtended) this.#hold(lock, sentMs);
+        else this.#acquire(key);
       });
     });
   }
@@ -68,9 +71,11 @@ export class SteadyClient {
     this.#send(['SET', `${prefix}.${name}`, name, 'NX', 'PX', '100'], (reply, sentMs) => {
       const tookMs = this.#world.scheduler.nowMs - sentMs;
       const isGranted = reply?.kind === 'simple' && tookMs <= replyMsMax;
-      check(isGranted || this.#wasExcusedSince(sentMs), 'one sick part stops no grants', () => {
-        return `${name} got ${JSON.stringify(reply)} after ${tookMs} ms`;
-      });
+      if (!this.#wasExcusedSince(sentMs)) {
+        check(isGranted, 'one sick part stops no grants', () => {
+          return `${name} got ${JSON.stringify(reply)} after ${tookMs} ms`;
+        });
+      }
       this.#at(sentMs + 1_000, () => this.#takeNewLocks(prefix));
     });
   }

@@ -81,9 +81,10 @@ export class TokenChecker {
       const burst = this.#findBurst(office, token);
       if (burst === undefined) continue;
       const describe = (): string => `${key} gets ${token}: ${JSON.stringify(burst)}`;
-      check(token > burst.floor, "a new token is above its leader's clock", describe);
-      check(token > burst.lostToken, 'a leader skips lost tokens at once', describe);
-      if (burst.floor === 0) this.unflooredCount += 1;
+      const { floor, lostToken } = burst;
+      if (floor > 0) check(token > floor, "a new token is above its leader's clock", describe);
+      if (lostToken > 0) check(token > lostToken, 'a leader skips lost tokens at once', describe);
+      if (floor === 0) this.unflooredCount += 1;
       else this.flooredCount += 1;
     }
   }

@@ -59,6 +59,7 @@ export class TransactionChecker {
       return explains({ queue, replies, changes }, { state, at });
     });
     check(moments.length > 0, 'a transaction is atomic', told);
+    if (watched.length === 0) return;
     const unwatched = moments.some(({ state }) => this.#unchanged(executed, state));
     check(unwatched, 'EXEC runs only if no watched key changed', told);
   }

@@ -3,7 +3,7 @@ import { ClientConnection, type ConnectionOptions } from './client-connection.ts
 import { hadNoEffect, type Span } from './reply-checker.ts';
 import type { Executed, QueuedOperation, TransactionChecker } from './transaction-checker.ts';
 import type { TrustBook } from './trust-book.ts';
-import { Violation } from './violation.ts';
+import { check, Violation } from './violation.ts';
 
 export interface TransactionClientOptions extends ConnectionOptions {
   readonly thinkMs: number;
@@ -91,7 +91,7 @@ export class TransactionClient {
     if (operation === undefined) return this.#exec(executed);
     this.#connection.ask(this.#argsOf(operation), (reply) => {
       const isQueued = reply.kind === 'simple' && reply.text === 'QUEUED';
-      if (!isQueued) throw new Violation('MULTI queues commands', JSON.stringify(reply));
+      check(isQueued, 'MULTI queues commands', () => JSON.stringify(reply));
       this.#queue(executed, at + 1);
     });
   }
@@ -113,13 +113,12 @@ export class TransactionClient {
 
   #executed(executed: Executed, reply: Reply, span: Span): void {
     const { checker } = this.#options;
-    if (reply.kind === 'array') return checker.executed(executed, reply.items, span);
-    if (reply.kind === 'null' || reply.kind === 'null-array') {
-      const mayAbort = executed.watched.length > 0;
-      if (!mayAbort)
-        throw new Violation('only a changed watched key aborts a transaction', 'EXEC got nil');
-      return this.#aborted(executed);
+    const isAborted = reply.kind === 'null' || reply.kind === 'null-array';
+    if (executed.watched.length === 0 && reply.kind !== 'error') {
+      check(!isAborted, 'only a changed watched key aborts a transaction', () => 'EXEC got nil');
     }
+    if (reply.kind === 'array') return checker.executed(executed, reply.items, span);
+    if (isAborted) return this.#aborted(executed);
     const text = reply.kind === 'error' ? reply.text : reply.kind;
     if (text.startsWith('UNCERTAIN ')) return;
     if (hadNoEffect(text)) return this.#aborted(executed);

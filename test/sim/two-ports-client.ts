@@ -52,10 +52,12 @@ export class TwoPortsClient {
     connection.ask(['SET', id, id, 'NX', 'PX', `${ttlMs}`], (reply) => {
       this.#busy.delete(at);
       if (round !== this.#round) return;
+      if (at === 0 ? winners.size > 0 : winners.has(0)) {
+        check(reply.kind !== 'simple', 'the two ports exclude each other', () => id);
+      }
       if (reply.kind === 'simple') winners.add(at);
-      check(!winners.has(0) || winners.size === 1, 'the two ports exclude each other', () => id);
       // No other owner exists, so a list must get the lock or learn the cause.
-      check(at === 0 || reply.kind !== 'null', 'the Redlock port never refuses silently', () => id);
+      if (at > 0) check(reply.kind !== 'null', 'the Redlock port never refuses silently', () => id);
     });
   }
 }

@@ -43,8 +43,9 @@ export class VoteChecker {
       if (effect.kind === 'delete' || effect.kind === 'expire') {
         if (effect.kind === 'expire') this.#expiredAtMicros.set(effect.key, this.#nowMicros());
         const holder = this.#holders.get(effect.key);
-        const isTrusted = holder !== undefined && holder.untilMicros > this.#nowMicros();
-        check(!isTrusted, 'a quorum keeps its lease', () => `${effect.kind} of ${holder?.owner}`);
+        if (holder === undefined) continue;
+        const isTrusted = holder.untilMicros > this.#nowMicros();
+        check(!isTrusted, 'a quorum keeps its lease', () => `${effect.kind} of ${holder.owner}`);
       } else if (
         effect.kind === 'put' &&
         effect.minted &&
@@ -83,8 +84,9 @@ export class VoteChecker {
 
   /** Checks the refusal of an owner's first request through a node. */
   refused({ key, owner }: Claim, span: Span): void {
+    if (this.#uncounted.has(owner)) return;
     const hasRival = this.#leasesIn(key, span).some((lease) => ownerOf(lease) !== owner);
-    check(hasRival || this.#uncounted.has(owner), 'only a rival refuses a first vote', () => owner);
+    check(hasRival, 'only a rival refuses a first vote', () => owner);
   }
 
   /** Checks two grants through one node, without a release between them. */
@@ -106,8 +108,8 @@ export class VoteChecker {
   /** Checks the reply to a holder's release. A late acquisition may have expired meanwhile. */
   released({ key, owner }: Claim, isConfirmed: boolean, sentAtMicros: number): void {
     const hasExpired = (this.#expiredAtMicros.get(key) ?? 0) >= sentAtMicros;
-    const isRight = isConfirmed || hasExpired || this.#uncounted.has(owner);
-    check(isRight, 'the release of a holder succeeds', () => owner);
+    if (hasExpired || this.#uncounted.has(owner)) return;
+    check(isConfirmed, 'the release of a holder succeeds', () => owner);
   }
 
   /** Checks that the lease has ended, after the client has released all that it needs to. */
