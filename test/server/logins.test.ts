@@ -83,7 +83,7 @@ test('a starting node closes anonymous clients once it learns of a password', as
   expect(client.isOpen).toBe(false);
 });
 
-test('a starting node closes a client whose certificate names a user that is new to it', async () => {
+test('a starting node closes a client whose certificate names a new user', async () => {
   const { cluster, node } = await startBefore('ACL SETUSER billing on ~billing:* +@all');
   // The listener finds no user for the certificate, so the client has the rights of `default`.
   expect(node.server.users.findEnabled('billing')).toBeUndefined();
