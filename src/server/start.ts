@@ -6,7 +6,6 @@ import type { ReadFile } from '../config/secret-files.ts';
 import { FolderWatch } from '../node/folder-watch.ts';
 import { limitHeapGrowth } from '../node/memory.ts';
 import { createLoop, Node } from '../node/node.ts';
-import type { PartitionListener } from '../partition/partition.ts';
 import { allCommands } from '../policies/hooks.ts';
 import { AuditLog } from '../telemetry/audit-log.ts';
 import { BugLog } from '../telemetry/bug-log.ts';
@@ -17,9 +16,9 @@ import { HttpPort } from './http-port.ts';
 import { KeepAlive } from './keep-alive.ts';
 import type { ListenAddress } from './listener.ts';
 import { recordMembership, wasMember } from './member-file.ts';
-import type { ListenerFilter } from './missed-messages.ts';
-import { keyEventFlagsOf, nodeSettingsOf, sharedSettingsOf } from './node-settings.ts';
+import { nodeSettingsOf, sharedSettingsOf } from './node-settings.ts';
 import { OpenFiles } from './open-files.ts';
+import { closeListeners, listenerOf } from './partition-listener.ts';
 import { PortSockets } from './port-sockets.ts';
 import { readinessOf } from './readiness.ts';
 import { Server } from './server.ts';
@@ -114,7 +113,7 @@ async function start(options: Opened): Promise<RunningServer> {
   const audit = auditFile === '' ? undefined : new AuditLog({ file: auditFile, log, statistics });
   const parts = { ...options, server, turn };
 
-  const opened = await node.open(listenerOf(server, options, audit));
+  const opened = await node.open(listenerOf(server, log, audit));
   const data = 'waiting' in opened ? await serveUntilJoined(opened, parts) : opened;
   recordMembership(config, log);
   const connectionBytes = (): number => sessions.heldBytes;
@@ -143,25 +142,4 @@ async function start(options: Opened): Promise<RunningServer> {
       await audit?.flush();
     },
   };
-}
-
-function listenerOf(server: Server, options: StartOptions, audit?: AuditLog): PartitionListener {
-  const { config, log } = options;
-  const { subscriptions, tracking, users } = server;
-  return {
-    onPublish: ({ kind, channel, message }) =>
-      subscriptions.deliver(channel, message, kind === 'publish' ? 'global' : 'shard'),
-    hasSubscribers: () => !subscriptions.isEmpty,
-    onSkip: () => closeListeners(server, log),
-    keyEventFlags: keyEventFlagsOf(config),
-    invalidations: tracking,
-    onMetaChange: (committed) => users.follow(committed),
-    onLockEvent: audit && ((key, event) => audit.add(key, event)),
-  };
-}
-
-function closeListeners(server: Server, log: StartOptions['log'], only?: ListenerFilter): void {
-  const count = server.missedMessages.closeAll(only);
-  if (count === 0) return;
-  log.warn({ count }, 'this node was away; closing the subscribers that may have missed messages');
 }

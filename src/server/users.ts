@@ -193,11 +193,15 @@ function hasUsers(users: UserMap): boolean {
   return [...users.values()].some((user) => user !== FIRST_USER);
 }
 
+type UsersNode = Pick<RunningNode, 'partitions' | 'router'>;
+
 interface UsersAtStart {
   /** Whether the ACL file replaces the users that partition 0 has. */
   readonly loadsFile: boolean;
   readonly watch: UsersFileWatch;
   readonly log: Logger;
+  /** Calls `action` after `ms`, but doesn't keep the process alive for it. */
+  readonly after: (ms: number, action: () => void) => void;
 }
 
 /**
@@ -205,14 +209,14 @@ interface UsersAtStart {
  * are deleted or lose their password.
  */
 export async function followUsers(
-  node: RunningNode,
+  node: UsersNode,
   services: ConnectionServices,
   options: UsersAtStart,
 ): Promise<void> {
   const { server, registry, turn } = services;
   const { users } = server;
   options.watch.readNow();
-  await waitForUsers(node, services, () => {
+  await waitForUsers(node, services, options, () => {
     if (!options.loadsFile) warnOfDifferences(users, options.log);
   });
   const worker: Worker = {
@@ -235,8 +239,9 @@ export async function followUsers(
  * need that to find out why. Without a password, they get no data until then.
  */
 async function waitForUsers(
-  node: RunningNode,
-  { server: { users }, registry }: ConnectionServices,
+  node: UsersNode,
+  { server: { users }, registry, delay }: ConnectionServices,
+  { after }: UsersAtStart,
   onCurrent: () => void,
 ): Promise<void> {
   const [meta] = node.partitions;
@@ -244,15 +249,15 @@ async function waitForUsers(
   users.isCurrent = false;
   let firstRevision = users.revision;
   await new Promise<void>((resolve) => {
-    const timer = setTimeout(() => {
+    const cancelWait = delay(limits.usersWaitMs, () => {
       users.unapplied = unappliedEffects(meta);
       users.follow(meta.keyspace.committed);
       firstRevision = users.revision;
       resolve();
-    }, limits.usersWaitMs);
+    });
     const ask = (): void => {
       node.router.catchUp(0, (failure) => {
-        if (failure !== undefined) return void setTimeout(ask, retryMs).unref();
+        if (failure !== undefined) return after(retryMs, ask);
         users.unapplied = [];
         users.follow(meta.keyspace.committed);
         // The new users may require a password, or include the one that a certificate names.
@@ -261,7 +266,7 @@ async function waitForUsers(
         }
         users.isCurrent = true;
         onCurrent();
-        clearTimeout(timer);
+        cancelWait();
         resolve();
       });
     };
@@ -307,7 +312,7 @@ function warnOfDifferences(users: Users, log: Logger): void {
  */
 function storeFirstUsers(
   users: Users,
-  node: RunningNode,
+  node: UsersNode,
   options: UsersAtStart,
   hasWarned = false,
 ): void {
@@ -315,7 +320,7 @@ function storeFirstUsers(
   const { file, areStored } = users;
   if (file === undefined || (areStored && !loadsFile)) return;
   const retry = (isWarned: boolean): void => {
-    setTimeout(() => storeFirstUsers(users, node, options, isWarned), retryMs).unref();
+    options.after(retryMs, () => storeFirstUsers(users, node, options, isWarned));
   };
   // The file's earlier content may have a password that the operator has replaced since.
   if (!areStored && !watch.readNow()) return retry(hasWarned);

@@ -577,8 +577,12 @@ test('KPOLL needs a login', () => {
 async function followUsersOf({ node }: Client): Promise<void> {
   const log = pino({ level: 'silent' });
   const watch = new UsersFileWatch(node.server.users, log);
-  const running = node as unknown as Parameters<typeof followUsers>[0];
-  const following = followUsers(running, node.services, { loadsFile: false, watch, log });
+  const following = followUsers(node, node.services, {
+    loadsFile: false,
+    watch,
+    log,
+    after: node.services.delay,
+  });
   node.cluster.settle();
   await following;
 }

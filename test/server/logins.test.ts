@@ -20,8 +20,12 @@ function open() {
 function follow(node: SmallNode): Promise<void> {
   const log = pino({ level: 'silent' });
   const watch = new UsersFileWatch(node.server.users, log);
-  const running = node as unknown as Parameters<typeof followUsers>[0];
-  return followUsers(running, node.services, { loadsFile: false, watch, log });
+  return followUsers(node, node.services, {
+    loadsFile: false,
+    watch,
+    log,
+    after: node.services.delay,
+  });
 }
 
 /** Returns a follower that accepts clients before it has learned of the leader's last command. */

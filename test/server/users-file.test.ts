@@ -73,9 +73,13 @@ function openNode() {
     node.cluster.run(200);
   };
   const start = async (loadsFile: boolean): Promise<void> => {
-    const running = node as unknown as Parameters<typeof followUsers>[0];
     const log = pino({ level: 'silent' });
-    const following = followUsers(running, node.services, { loadsFile, watch, log });
+    const following = followUsers(node, node.services, {
+      loadsFile,
+      watch,
+      log,
+      after: node.services.delay,
+    });
     node.cluster.run(200);
     await following;
     run();

@@ -464,7 +464,9 @@ interface Intrusion {
 }
 
 function senderOf({ peerAddress, name }: Connection): Sender {
-  return { address: peerAddress, client: clientOf({ host: splitAddress(peerAddress).host, name }) };
+  // In the log, the name of the user precedes the address of an actor.
+  const address = peerAddress.slice(peerAddress.lastIndexOf('@') + 1);
+  return { address, client: clientOf({ host: splitAddress(address).host, name }) };
 }
 
 function clientOf({ host, name }: Pick<Client, 'host' | 'name'>): string {

@@ -236,8 +236,11 @@ export class SimNode {
           Array.from({ length: 4 }, () => ids.u32().toString(16).padStart(8, '0')).join(''),
       },
       listener: {
-        onPublish: (effect) => process.published(effect),
-        onSkip: () => observer.skipped(nodeId),
+        ...process.listener,
+        onSkip: (...args) => {
+          observer.skipped(nodeId);
+          process.listener.onSkip?.(...args);
+        },
       },
       log: (message, details) => observer.log(nodeId, message, details),
       onFailure: (failure) => process.fail(failure),

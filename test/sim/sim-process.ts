@@ -1,29 +1,40 @@
+import { pino } from 'pino';
 import type { FencepostError } from '../../src/base/errors.ts';
 import { limits } from '../../src/base/limits.ts';
+import { TimeLimit } from '../../src/base/meter.ts';
 import { timing } from '../../src/base/timing.ts';
 import type { ClusterStart } from '../../src/cluster/cluster.ts';
+import { createCommandTable } from '../../src/commands/command.ts';
 import type { Session } from '../../src/commands/connection/session.ts';
-import type { Connection } from '../../src/connection/connection.ts';
+import { Config } from '../../src/config/config.ts';
+import { Connection, type ConnectionServices } from '../../src/connection/connection.ts';
 import { Engine } from '../../src/node/engine.ts';
 import { ClusterParts } from '../../src/node/peers.ts';
-import { emptyStatus } from '../../src/node/status.ts';
+import { emptyStatus, statusOf } from '../../src/node/status.ts';
 import { TurnLoop, type TurnLoopClock } from '../../src/node/turn-loop.ts';
-import type { Partition } from '../../src/partition/partition.ts';
+import type { Partition, PartitionListener } from '../../src/partition/partition.ts';
+import { allCommands } from '../../src/policies/hooks.ts';
 import type { Output } from '../../src/raft/replica.ts';
 import type { Entry } from '../../src/raft/types.ts';
 import { Checkpointer } from '../../src/recovery/checkpointer.ts';
 import type { OpenData } from '../../src/recovery/open-data.ts';
 import { Router } from '../../src/routing/router.ts';
+import { servicesOf } from '../../src/server/client-ports.ts';
+import { checkMs, Discovery } from '../../src/server/discovery.ts';
+import { closeListeners, listenerOf } from '../../src/server/partition-listener.ts';
+import { type ServedNode, Server } from '../../src/server/server.ts';
+import { followUsers } from '../../src/server/users.ts';
 import type { Append } from '../../src/store/log-format.ts';
 import { CheckPhases } from '../harness/check-phases.ts';
 import { Prng } from '../harness/prng.ts';
 import type { Circumstances } from './certainty.ts';
-import type { Profile } from './profile.ts';
+import { hasRedlockPort, type Profile } from './profile.ts';
 import type { Scheduler } from './scheduler.ts';
 import type { SimClock } from './sim-clock.ts';
 import type { DiskUser } from './sim-disk.ts';
-import { commands, SimServer } from './sim-server.ts';
 import { type OnReply, SimSocket, type SimSocketOptions } from './sim-socket.ts';
+import { setFirstUsers } from './sim-users.ts';
+import { redlockKeys } from './vote-checker.ts';
 import { watchAppends, watchCheckpoints, watchSnapshots } from './watched-store.ts';
 
 /** The events of a process. */
@@ -66,17 +77,38 @@ export interface Pause {
 const turnMicrosMax = 2_000;
 /** One in this many commands takes longer than a turn may last. */
 const longCommandOneIn = 50;
+const longTrialOneIn = 4;
+
+const commands = createCommandTable(allCommands);
+const log = pino({ level: 'silent' }, { write: () => undefined });
+
+/** The guard also covers locks of correct clients, which must never notice it. */
+const guardedKeys = [
+  ...redlockKeys,
+  'app-*',
+  'lock:*',
+  'fast:*',
+  'reentrant:*',
+  'shared*',
+  'permits*',
+];
 
 /**
- * One process of a simulated node. It replaces `node/node.ts`, and runs the `TurnLoop` in virtual
- * time. While the process is paused, its inputs are queued, as in the sockets of a stopped process.
- * When it resumes, its timer runs first, as in Node.
+ * One process of a simulated node. It replaces `node/node.ts` and the ports, and runs the
+ * product's `Server` and `TurnLoop` in virtual time. While the process is paused, its inputs are
+ * queued, as in the sockets of a stopped process. When it resumes, its timer runs first, as in Node.
  */
 export class SimProcess implements DiskUser {
   /** The pauses that have ended, oldest first. */
   readonly pauses: Pause[] = [];
+  /** Receives the committed changes of its partitions. */
+  readonly listener: PartitionListener;
   readonly #options: ProcessOptions;
-  readonly #server: SimServer;
+  readonly #server: Server;
+  readonly #node: { running: ServedNode | undefined } = { running: undefined };
+  readonly #sockets = new Map<Session, SimSocket>();
+  /** Set once the process accepts connections. */
+  #services: ConnectionServices | undefined;
   #alive = true;
   #isFailing = false;
   #paused = false;
@@ -108,14 +140,8 @@ export class SimProcess implements DiskUser {
         this.#turnAtMicros = options.scheduler.nowMicros;
       },
     });
-    this.#server = new SimServer({
-      profile: options.profile,
-      prng: options.prng,
-      turn: this.#loop.turn,
-      wallMs: () => options.clock.wallMs,
-      administer: () => this.#cluster?.administer,
-      watchRequest: (session, args) => this.#watchRequest(session, args),
-    });
+    this.#server = this.#createServer();
+    this.listener = listenerOf(this.#server, log);
   }
 
   get alive(): boolean {
@@ -124,6 +150,10 @@ export class SimProcess implements DiskUser {
 
   get paused(): boolean {
     return this.#paused;
+  }
+
+  get isListening(): boolean {
+    return this.#services !== undefined;
   }
 
   get resumedAtMicros(): number {
@@ -171,16 +201,20 @@ export class SimProcess implements DiskUser {
       // Derive the id from the seed. A real process uses random bytes.
       Object.assign(this.#cluster.peers, { startId: `${this.#options.prng.u32()}` });
     }
+    this.#node.running = {
+      status: () => statusOf(partitions, emptyStatus),
+      view: this.#cluster?.view,
+      administer: this.#cluster?.administer,
+    };
     this.#router = new Router({
       partitions,
       commands,
-      server: this.#server.port,
+      server: this.#server,
       wallMs: () => clock.wallMs,
       beginTurn: () => this.#loop.beginCommand(),
       turn: this.#loop.turn,
       ...(this.#cluster && { cluster: this.#cluster.peers }),
     });
-    this.#server.begin(this.#router);
     this.#engine = new Engine({
       partitions,
       store,
@@ -211,21 +245,31 @@ export class SimProcess implements DiskUser {
     void this.#cluster?.open({ engine: this.#engine, router: this.#router });
     this.#campaignAlone();
     this.#tickLater();
+    void this.#listen({ partitions, router: this.#router });
   }
 
   accept(socket: SimSocket): Connection {
-    return this.#server.accept(socket);
+    if (this.#services === undefined) throw new RangeError('the process does not listen yet');
+    const { prng } = this.#options;
+    const draw = (): string => `198.51.100.${prng.between(1, 3)}:${prng.between(32_768, 60_999)}`;
+    const origin = {
+      peerAddress: socket.address ?? draw(),
+      usesRedlockPort: socket.usesRedlockPort,
+      authenticated: this.#server.users.areOpen,
+    };
+    const connection = new Connection(socket, origin, this.#services);
+    this.#sockets.set(connection.session, socket);
+    return connection;
   }
 
   /** Sends one request on its own connection, from the same machine. */
   ask(args: readonly string[], onReply: OnReply, onSent?: SimSocketOptions['onSent']): SimSocket {
     const { scheduler, prng } = this.#options;
-    const findProcess = () => (this.#router === undefined ? undefined : this);
     const socket = new SimSocket({
       scheduler,
       prng,
       delayMicrosMax: 0,
-      findProcess,
+      findProcess: () => this,
       events: {},
       ...(onSent && { onSent }),
     });
@@ -234,11 +278,6 @@ export class SimProcess implements DiskUser {
       onReply(reply, span);
     });
     return socket;
-  }
-
-  /** Delivers a committed message. */
-  published({ channel, message }: { readonly channel: string; readonly message: string }): void {
-    if (this.#alive) this.#server.subscriptions.deliver(channel, message);
   }
 
   /** Handles a membership change requested by an operator. */
@@ -329,6 +368,89 @@ export class SimProcess implements DiskUser {
     this.#options.observer.ended(`${failure.code}: ${failure.message}`);
   }
 
+  /** The clocks and the random numbers of the server are those of the simulation. */
+  #createServer(): Server {
+    const { profile, clock, prng } = this.#options;
+    const config = configOf(profile);
+    const { deliveries } = this.#loop.turn;
+    const onShutdown = (): void => undefined;
+    const server = new Server({ config, log, deliveries, node: this.#node, onShutdown });
+    setFirstUsers(server.users);
+    const monotonicMs = (): number => clock.monotonicMs;
+    const { observer } = server;
+    const sessionClosed = observer.sessionClosed.bind(observer);
+    observer.sessionClosed = (session: Session, reason) => {
+      sessionClosed(session, reason);
+      this.#sockets.get(session)?.closed(reason);
+      this.#sockets.delete(session);
+    };
+    observer.micros = () => 0;
+    return Object.assign(server, {
+      timeLimit: timeLimitOf(prng),
+      discovery: new Discovery({ config, log, view: () => server.cluster, monotonicMs }),
+      wallMicros: () => 1_000 * clock.wallMs,
+      randomSeed: () => prng.u32(),
+    });
+  }
+
+  /** Takes the steps of `listen`, with simulated sockets and timers. */
+  async #listen(node: { partitions: readonly Partition[]; router: Router }): Promise<void> {
+    const server = this.#server;
+    const services = this.#servicesFor(node.router);
+    const check = (): void => {
+      server.discovery.check([services]);
+      server.missedMessages.check();
+      this.#after(checkMs, check);
+    };
+    this.#after(checkMs, check);
+    // Both ways in which the wait for the users ends resolve a promise.
+    const resuming = <Args extends unknown[]>(action: (...args: Args) => void) => {
+      return (...args: Args): void => {
+        this.mayResume();
+        action(...args);
+      };
+    };
+    const { router, partitions } = node;
+    const catchUp = router.catchUp.bind(router);
+    router.catchUp = (partition, done) => catchUp(partition, resuming(done));
+    const after = (ms: number, action: () => void) => this.#after(ms, resuming(action));
+    const options = { loadsFile: false, watch: server.usersFile, log, after };
+    await followUsers({ router, partitions }, { ...services, delay: after }, options);
+    this.#services = services;
+  }
+
+  #servicesFor(router: Router): ConnectionServices {
+    const { clock, profile } = this.#options;
+    const server = this.#server;
+    const services = servicesOf(
+      { config: server.settings, server, turn: this.#loop.turn },
+      { commands, router, wallMs: () => clock.wallMs },
+    );
+    const { dispatcher } = services;
+    const dispatch = dispatcher.dispatch.bind(dispatcher);
+    dispatcher.dispatch = (connection, args) => {
+      const { session } = connection;
+      this.#sockets.get(session)?.dispatching(args, () => this.#watchRequest(session, args));
+      return dispatch(connection, args);
+    };
+    return {
+      ...services,
+      limits: { ...services.limits, ...profile.connectionLimits },
+      delay: (ms, action) => this.#after(ms, action),
+    };
+  }
+
+  /** Like `setTimeout`. Returns the function that cancels the timer. */
+  #after(ms: number, action: () => void): () => void {
+    let isCancelled = false;
+    this.later(this.#options.clock.microsFor(ms), () => {
+      if (!isCancelled) action();
+    });
+    return () => {
+      isCancelled = true;
+    };
+  }
+
   /** Returns a function that describes what has happened since the process read a request. */
   #watchRequest({ transaction }: Session, [name]: readonly string[]): () => Circumstances {
     const { scheduler, profile } = this.#options;
@@ -367,6 +489,9 @@ export class SimProcess implements DiskUser {
       requestTurnEnd: () => this.#loop.requestEnd(),
       catchUpWithMeta: (done) => this.#router?.catchUp(0, done),
       log: (message, details) => observer.log(message, details),
+      onLeftOut: ({ ageMs, channels }) => {
+        closeListeners(this.#server, log, { connectedByMs: clock.wallMs - ageMs, channels });
+      },
       onExpelled: (reason) => this.fail(reason),
     });
   }
@@ -446,6 +571,26 @@ export class SimProcess implements DiskUser {
     if (output.entries.length === 0) this.#noteUnsynced(partition);
     this.#cluster.peers.take(partition, output);
   }
+}
+
+function configOf(profile: Profile): Config {
+  const settings = {
+    'unique-owners': hasRedlockPort(profile) ? '' : redlockKeys.join(' '),
+    'guard-locks': profile.isGuarded ? guardedKeys.join(' ') : '',
+    loglevel: 'silent',
+  };
+  return new Config(new Map(Object.entries(settings)));
+}
+
+/** Commands take no virtual time, so trials end at random. No command exceeds the time limit. */
+function timeLimitOf(prng: Prng): TimeLimit {
+  let elapsedMs = 0;
+  const nowMs = (): number => {
+    if (timeLimit.isTrial && prng.oneIn(longTrialOneIn)) elapsedMs += 1_000;
+    return elapsedMs;
+  };
+  const timeLimit: TimeLimit = new TimeLimit({ nowMs, cpuMs: () => 0, limitMs: () => 100 });
+  return timeLimit;
 }
 
 /** Returns the loop's clock. Commands take no virtual time, so slow ones are chosen at random. */

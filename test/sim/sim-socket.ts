@@ -10,6 +10,7 @@ import type { Span } from './reply-checker.ts';
 import { ReplyParser } from './reply-parser.ts';
 import type { Scheduler } from './scheduler.ts';
 import type { Pause, SimProcess } from './sim-process.ts';
+import { app } from './sim-users.ts';
 import { check } from './violation.ts';
 
 export type OnReply = (reply: Reply, span: Span) => void;
@@ -34,6 +35,8 @@ export interface SimSocketOptions {
   /** The client's end. By default, the server draws one. */
   readonly address?: string | undefined;
   readonly usesRedlockPort?: boolean | undefined;
+  /** Set if the client sets its connection up itself. Otherwise, the socket logs in as `app`. */
+  readonly hasOwnHandshake?: boolean | undefined;
   readonly onSent?: (request: SentRequest) => void;
   /** Called when the node writes a reply. */
   readonly onWritten?: (request: SentRequest, reply: Reply) => void;
@@ -71,6 +74,7 @@ interface Written {
 /** The sizes of the kernel's buffers for replies, scaled down like the replies. */
 const windowsBytes = [256, 4_096, 65_536];
 const splitOneIn = 8;
+const hello = ['HELLO', '3', 'AUTH', app.name, app.password];
 
 /** Marks a request that may wait, and so cancels the later ones when its socket is lost. */
 const waitWord = /^(WAIT|B(L|R|Z)[A-Z]+)$/;
@@ -123,6 +127,13 @@ export class SimSocket implements Socket {
    */
 
   send(args: readonly string[], onReply: OnReply, onRead?: OnRead): SentRequest {
+    if (this.#sentBytes === 0 && this.#options.hasOwnHandshake !== true) {
+      this.#send(hello, checkHello);
+    }
+    return this.#send(args, onReply, onRead);
+  }
+
+  #send(args: readonly string[], onReply: OnReply, onRead?: OnRead): SentRequest {
     const { prng, scheduler, onSent } = this.#options;
     const times = {
       sentAtMicros: scheduler.nowMicros,
@@ -132,7 +143,7 @@ export class SimSocket implements Socket {
     };
     const unread = { readAtMicros: 0, pauses: [], findCircumstances: undefined, isAnswered: false };
     const request = { args, onReply, onRead, ...times, ...unread };
-    onSent?.(request);
+    if (args !== hello) onSent?.(request);
     this.#unanswered.push(request);
     const text = requestOf(args);
     this.#sentBytes += text.length;
@@ -281,7 +292,7 @@ export class SimSocket implements Socket {
   #arrive(text: ByteString): void {
     const process = this.#options.findProcess();
     this.#process ??= process;
-    if (process === undefined || process !== this.#process) {
+    if (process?.isListening !== true || process !== this.#process) {
       this.#isClosedByClient = true;
       this.#reset();
       return this.#options.events.ended?.(false);
@@ -355,7 +366,7 @@ export class SimSocket implements Socket {
     if (!isUncertain) request.settledAtMicros = scheduler.nowMicros;
     checkCertainty(request.args, reply, seen);
     const span = { readAtMicros: request.readAtMicros, answeredAtMicros: scheduler.nowMicros };
-    onWritten?.(request, reply);
+    if (request.args !== hello) onWritten?.(request, reply);
     return () => request.onReply(reply, span);
   }
 
@@ -400,6 +411,10 @@ export class SimSocket implements Socket {
     const { prng, delayMicrosMax } = this.#options;
     return delayMicrosMax === 0 ? 0 : prng.below(delayMicrosMax);
   }
+}
+
+function checkHello(reply: Reply): void {
+  check(reply.kind === 'map', 'a reply matches its request', () => `HELLO got ${reply.kind}`);
 }
 
 function circumstancesOf({ findCircumstances }: SentRequest): Circumstances {
