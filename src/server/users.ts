@@ -250,7 +250,7 @@ async function waitForUsers(
   let firstRevision = users.revision;
   await new Promise<void>((resolve) => {
     const cancelWait = delay(limits.usersWaitMs, () => {
-      users.unapplied = unappliedEffects(meta);
+      users.unapplied = followUnapplied(meta);
       users.follow(meta.keyspace.committed);
       firstRevision = users.revision;
       resolve();
@@ -258,7 +258,7 @@ async function waitForUsers(
     const ask = (): void => {
       node.router.catchUp(0, (failure) => {
         if (failure !== undefined) return after(retryMs, ask);
-        users.unapplied = [];
+        users.unapplied = () => [];
         users.follow(meta.keyspace.committed);
         // The new users may require a password, or include the one that a certificate names.
         for (const { passwordHash, connection } of registry.all()) {
@@ -276,18 +276,26 @@ async function waitForUsers(
 
 /**
  * Without a leader, a restarted node applies nothing after its checkpoint, which may have passwords
- * that were revoked long ago.
+ * that were revoked long ago. Returns a function that lists the changes of users in its log.
+ *
+ * A change leaves the list once the node has applied or replaced its entry. It would otherwise hide
+ * later changes, and so bring back a user that the node has deleted since.
  */
-function unappliedEffects({ raft, appliedIndex }: Partition): readonly Effect[] {
-  const entries = raft.findEntriesAfter(appliedIndex, Infinity) ?? [];
-  const effects = entries.flatMap(({ kind, payload }) =>
-    kind === 'effects' ? [...decodeEffects(payload)] : [],
-  );
-  return effects.filter((effect) =>
-    effect.kind === 'put'
-      ? effect.lease.db === userDb
-      : effect.kind === 'delete' && effect.db === userDb,
-  );
+function followUnapplied(meta: Partition): () => readonly Effect[] {
+  const entries = meta.raft.findEntriesAfter(meta.appliedIndex, Infinity) ?? [];
+  const changes = entries.flatMap(({ kind, payload, index, term }) => {
+    const effects = kind === 'effects' ? [...decodeEffects(payload)] : [];
+    return effects.filter(changesUser).map((effect) => ({ effect, index, term }));
+  });
+  return () =>
+    changes
+      .filter(({ index, term }) => index > meta.appliedIndex && term >= meta.appliedTerm)
+      .map(({ effect }) => effect);
+}
+
+function changesUser(effect: Effect): boolean {
+  if (effect.kind === 'put') return effect.lease.db === userDb;
+  return effect.kind === 'delete' && effect.db === userDb;
 }
 
 /** Redis reads the file at every start, so operators expect a restart to apply their changes. */

@@ -80,6 +80,25 @@ test.each(['DELUSER app', 'SETUSER app <old >new'])(
   },
 );
 
+test('a starting node obeys a revocation that follows the changes in its log', async () => {
+  vi.useFakeTimers();
+  onTestFinished(() => void vi.useRealTimers());
+  const { cluster, admin, node } = open();
+  const { users } = node.server;
+  admin.say('ACL SETUSER app >new');
+  cluster.node(1).endTurn();
+  cluster.deliver(1, 2);
+  // The node receives entries, but no answer to its question whether it has them all.
+  vi.spyOn(node.router, 'catchUp').mockImplementation(() => undefined);
+  const following = follow(node);
+  vi.advanceTimersByTime(limits.usersWaitMs);
+  await following;
+  expect(users.logIn('app', 'new')).toBeTruthy();
+  admin.say('ACL DELUSER app');
+  cluster.run(500);
+  expect(users.logIn('app', 'new')).toBeFalsy();
+});
+
 test('a starting node closes anonymous clients once it learns of a password', async () => {
   const { cluster, node } = await startBefore('ACL SETUSER default >secret');
   const client = node.open();

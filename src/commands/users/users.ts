@@ -96,8 +96,8 @@ export class Users {
    * password, so clients without one may only run a few commands.
    */
   isCurrent = true;
-  /** The changes of users in the log of a node that isn't current, which already count. */
-  unapplied: readonly Effect[] = [];
+  /** Returns the changes of users in the log of a node that isn't current, which already count. */
+  unapplied: () => readonly Effect[] = () => [];
   readonly #accounts = new Map<ByteString, MutableAccount>();
   readonly #changed = new Set<Account>();
   /** The users of partition 0 as JSON. */
@@ -200,7 +200,7 @@ export class Users {
   follow(committed: Pick<CommittedState, 'list'>): void {
     const stored = new Map<ByteString, ByteString>();
     for (const { key, value } of committed.list(userDb)) stored.set(key, value);
-    for (const effect of this.unapplied) {
+    for (const effect of this.unapplied()) {
       if (effect.kind === 'put') stored.set(effect.lease.key, effect.lease.value);
       else if (effect.kind === 'delete') stored.delete(effect.key);
     }
