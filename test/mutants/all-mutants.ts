@@ -11,6 +11,7 @@ import { heartbeatMutants } from './heartbeat-mutants.ts';
 import { lateMutants } from './late-mutants.ts';
 import { leaseMutants } from './lease-mutants.ts';
 import { logMutants } from './log-mutants.ts';
+import { loginMutants } from './login-mutants.ts';
 import { membershipMutants } from './membership-mutants.ts';
 import type { Mutant } from './mutant.ts';
 import { nodeMutants } from './node-mutants.ts';
@@ -28,6 +29,7 @@ export const mutants: readonly Mutant[] = [
   ...nodeMutants,
   ...forwardingMutants,
   ...connectionMutants,
+  ...loginMutants,
   ...asyncWaitMutants,
   ...voteMutants,
   ...lateMutants,

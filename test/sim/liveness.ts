@@ -35,6 +35,9 @@ export async function probe(world: World, advance: (ms: number) => Promise<void>
   await waitUntil(() => areMembersSettled(world), settleTicks);
   if (areMembersSettled(world)) world.operator.finish();
   await waitUntil(() => world.isCalm && areMembersSettled(world), settleTicks);
+  world.logins.settle();
+  await waitUntil(() => world.logins.haveAllRecovered, settleTicks);
+  world.logins.finish();
   world.stopClients();
   const stoppedAtMicros = world.scheduler.nowMicros;
   const { roster, replies } = world;

@@ -162,6 +162,7 @@ export interface Knobs {
   readonly packedElementCountMax: number;
   readonly votesMsMin: number;
   readonly comparisonMs: number;
+  readonly usersWaitMs: number;
 }
 
 /** The kinds of runs that concentrate on one subject. Each is also a flag of `npm run sim`. */
@@ -400,6 +401,8 @@ function drawKnobs(prng: Prng): Knobs {
     votesMsMin: prng.pick([1_000, 30_000]),
     // Short intervals meet more of the faults.
     comparisonMs: prng.pick([1_000, 10_000]),
+    // After a short wait, clients reach a node that doesn't know the users yet.
+    usersWaitMs: prng.pick([1, 1, 300, 3_000]),
   };
 }
 

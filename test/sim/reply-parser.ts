@@ -7,10 +7,12 @@ const invariant = 'replies are valid RESP3';
 /** Parses the text of one write, which consists of whole replies. */
 export class ReplyParser {
   readonly #text: ByteString;
+  readonly #protocol: 2 | 3;
   /** The number of bytes parsed so far. */
   at = 0;
 
-  constructor(text: ByteString) {
+  constructor(text: ByteString, protocol: 2 | 3 = 3) {
+    this.#protocol = protocol;
     this.#text = text;
   }
 
@@ -31,6 +33,7 @@ export class ReplyParser {
       case '_':
         return NULL;
       case '$': {
+        if (line === '-1' && this.#protocol === 2) return NULL;
         const value = text.slice(this.at, this.at + Number(line));
         this.at += Number(line) + 2;
         check(text.startsWith('\r\n', this.at - 2), invariant, () => `wrong length ${line}`);

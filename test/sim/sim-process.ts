@@ -6,6 +6,7 @@ import { timing } from '../../src/base/timing.ts';
 import type { ClusterStart } from '../../src/cluster/cluster.ts';
 import { createCommandTable } from '../../src/commands/command.ts';
 import type { Session } from '../../src/commands/connection/session.ts';
+import type { AclFile } from '../../src/commands/users/users.ts';
 import { Config } from '../../src/config/config.ts';
 import { Connection, type ConnectionServices } from '../../src/connection/connection.ts';
 import { Engine } from '../../src/node/engine.ts';
@@ -33,7 +34,7 @@ import type { Scheduler } from './scheduler.ts';
 import type { SimClock } from './sim-clock.ts';
 import type { DiskUser } from './sim-disk.ts';
 import { type OnReply, SimSocket, type SimSocketOptions } from './sim-socket.ts';
-import { setFirstUsers } from './sim-users.ts';
+import { fileOf, firstRules, firstUsers } from './sim-users.ts';
 import { redlockKeys } from './vote-checker.ts';
 import { watchAppends, watchCheckpoints, watchSnapshots } from './watched-store.ts';
 
@@ -103,6 +104,9 @@ export class SimProcess implements DiskUser {
   readonly pauses: Pause[] = [];
   /** Receives the committed changes of its partitions. */
   readonly listener: PartitionListener;
+  readonly startedAtMicros: number;
+  /** The content of the file that ACL LOAD reads. */
+  usersFileText = fileOf(firstRules);
   readonly #options: ProcessOptions;
   readonly #server: Server;
   readonly #node: { running: ServedNode | undefined } = { running: undefined };
@@ -132,6 +136,7 @@ export class SimProcess implements DiskUser {
 
   constructor(options: ProcessOptions) {
     this.#options = options;
+    this.startedAtMicros = options.scheduler.nowMicros;
     this.#loop = new TurnLoop({
       clock: loopClock(options),
       defer: this.#checks.defer,
@@ -154,6 +159,10 @@ export class SimProcess implements DiskUser {
 
   get isListening(): boolean {
     return this.#services !== undefined;
+  }
+
+  get knowsUsers(): boolean {
+    return this.isListening && this.#server.users.isCurrent;
   }
 
   get resumedAtMicros(): number {
@@ -375,7 +384,15 @@ export class SimProcess implements DiskUser {
     const { deliveries } = this.#loop.turn;
     const onShutdown = (): void => undefined;
     const server = new Server({ config, log, deliveries, node: this.#node, onShutdown });
-    setFirstUsers(server.users);
+    server.users.setFirst(firstUsers);
+    if (profile.loginClientCount > 0) {
+      const file: AclFile = {
+        path: 'users.acl',
+        read: () => this.usersFileText,
+        write: () => undefined,
+      };
+      Object.assign(server.users, { file });
+    }
     const monotonicMs = (): number => clock.monotonicMs;
     const { observer } = server;
     const sessionClosed = observer.sessionClosed.bind(observer);
@@ -383,6 +400,11 @@ export class SimProcess implements DiskUser {
       sessionClosed(session, reason);
       this.#sockets.get(session)?.closed(reason);
       this.#sockets.delete(session);
+    };
+    const loginFailed = observer.loginFailed.bind(observer);
+    observer.loginFailed = (session: Session, count) => {
+      loginFailed(session, count);
+      this.#sockets.get(session)?.dismissed();
     };
     observer.micros = () => 0;
     return Object.assign(server, {
@@ -398,8 +420,10 @@ export class SimProcess implements DiskUser {
     const server = this.#server;
     const services = this.#servicesFor(node.router);
     const check = (): void => {
+      const open = [...server.sessions.all()].filter(({ connection }) => !connection.closing);
       server.discovery.check([services]);
       server.missedMessages.check();
+      for (const each of open) if (each.connection.closing) this.#sockets.get(each)?.dismissed();
       this.#after(checkMs, check);
     };
     this.#after(checkMs, check);
@@ -577,6 +601,7 @@ function configOf(profile: Profile): Config {
   const settings = {
     'unique-owners': hasRedlockPort(profile) ? '' : redlockKeys.join(' '),
     'guard-locks': profile.isGuarded ? guardedKeys.join(' ') : '',
+    'notify-keyspace-events': profile.loginClientCount > 0 ? 'E$' : '',
     loglevel: 'silent',
   };
   return new Config(new Map(Object.entries(settings)));

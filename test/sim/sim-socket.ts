@@ -35,8 +35,6 @@ export interface SimSocketOptions {
   /** The client's end. By default, the server draws one. */
   readonly address?: string | undefined;
   readonly usesRedlockPort?: boolean | undefined;
-  /** Set if the client sets its connection up itself. Otherwise, the socket logs in as `app`. */
-  readonly hasOwnHandshake?: boolean | undefined;
   readonly onSent?: (request: SentRequest) => void;
   /** Called when the node writes a reply. */
   readonly onWritten?: (request: SentRequest, reply: Reply) => void;
@@ -116,6 +114,7 @@ export class SimSocket implements Socket {
   readonly #undispatchedEnds: number[] = [];
   /** Set by a reset, unless the node was closing the connection, or a request may have waited. */
   #mustDispatch = false;
+  #isDismissed = false;
 
   constructor(options: SimSocketOptions) {
     this.#options = options;
@@ -126,10 +125,15 @@ export class SimSocket implements Socket {
    * The client's end.
    */
 
+  /** The process that has accepted the connection. */
+  get process(): SimProcess | undefined {
+    return this.#process;
+  }
+
+  /** A client without a handshake of its own first logs in as `app`, and selects RESP3. */
   send(args: readonly string[], onReply: OnReply, onRead?: OnRead): SentRequest {
-    if (this.#sentBytes === 0 && this.#options.hasOwnHandshake !== true) {
-      this.#send(hello, checkHello);
-    }
+    const hasOwnHandshake = args[0] === 'HELLO' || args[0] === 'AUTH';
+    if (this.#sentBytes === 0 && !hasOwnHandshake) this.#send(hello, checkHello);
     return this.#send(args, onReply, onRead);
   }
 
@@ -216,7 +220,7 @@ export class SimSocket implements Socket {
   }
 
   write(text: ByteString): boolean {
-    const parser = new ReplyParser(text);
+    const parser = new ReplyParser(text, this.#connection?.session.protocol);
     for (let start = 0; start < text.length; start = parser.at) {
       const deliver = this.#match(parser.next());
       this.#output.push({ bytes: parser.at - start, deliver });
@@ -254,7 +258,13 @@ export class SimSocket implements Socket {
   /** Called with the reason after `destroy`. */
   closed(reason: CloseReason): void {
     if (!this.#isClosedByClient) this.#options.events.closing?.(reason);
-    if (this.#mustDispatch && reason === 'connection error') this.#checkDispatched();
+    if (this.#mustDispatch && !this.#isDismissed && reason === 'connection error')
+      this.#checkDispatched();
+  }
+
+  /** The node has its own reason to run no more requests, such as a wrong password. */
+  dismissed(): void {
+    this.#isDismissed = true;
   }
 
   /** Called before the node dispatches a request, which it may do more than once. */
@@ -352,8 +362,13 @@ export class SimSocket implements Socket {
   /** Finds the request of a reply, and returns the function that passes the reply to the client. */
   #match(reply: Reply): () => void {
     const { scheduler, events, onWritten } = this.#options;
-    const [word] = reply.kind === 'push' ? reply.items : [];
-    if (word?.kind === 'bulk' && word.value !== 'subscribe' && events.pushed !== undefined) {
+    const isResp2 = this.#connection?.session.protocol === 2;
+    const [word] = reply.kind === 'push' || (isResp2 && reply.kind === 'array') ? reply.items : [];
+    if (
+      word?.kind === 'bulk' &&
+      (isResp2 ? word.value === 'message' : word.value !== 'subscribe') &&
+      events.pushed !== undefined
+    ) {
       return () => events.pushed?.(reply);
     }
     const request = this.#readCount > 0 ? this.#unanswered.shift() : undefined;

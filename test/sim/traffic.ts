@@ -16,6 +16,8 @@ import { LateClient } from './late-client.ts';
 import { LateLockClient } from './late-lock-client.ts';
 import type { LeaseBook } from './lease-book.ts';
 import { DatabaseListClient, PlainDelClient } from './list-clients.ts';
+import type { LoginChecker } from './login-checker.ts';
+import { LoginClient } from './login-client.ts';
 import type { MessageChecker } from './message-checker.ts';
 import { OverloadClient, type OverloadClientOptions } from './overload-client.ts';
 import type { PipelineChecker } from './pipeline-checker.ts';
@@ -30,6 +32,7 @@ import type { TransactionChecker } from './transaction-checker.ts';
 import { TransactionClient } from './transaction-client.ts';
 import type { TrustBook } from './trust-book.ts';
 import { TwoPortsClient } from './two-ports-client.ts';
+import { UserAdmin, type UserAdminOptions } from './user-admin.ts';
 import type { VoteChecker } from './vote-checker.ts';
 import { WorkerClient, type WorkerClientOptions } from './worker-client.ts';
 
@@ -58,6 +61,8 @@ export interface TrafficOptions {
   readonly guard: GuardChecker;
   readonly late: LateChecker;
   readonly asyncWaits: AsyncWaitChecker;
+  readonly logins: LoginChecker;
+  readonly nodes: UserAdminOptions['nodes'];
   readonly strikeNow: () => void;
   readonly delay: (nodeId: number, pauseMs?: number) => void;
   readonly overload: OverloadClientOptions['overload'];
@@ -158,7 +163,19 @@ export function otherClients(options: TrafficOptions): readonly OtherClient[] {
     const own = { ...options, checker: options.asyncWaits };
     clients.push(new AsyncWaitClient({ ...own, ...connection(clients.length) }));
   }
-  return clients;
+  return [...clients, ...loginClients(options, (at) => connection(clients.length + at))];
+}
+
+function loginClients(
+  { profile, logins: checker, nodes }: TrafficOptions,
+  connection: (at: number) => ConnectionOptions,
+): readonly OtherClient[] {
+  if (profile.loginClientCount === 0) return [];
+  const admin = new UserAdmin({ ...connection(0), checker, nodes });
+  const clients = Array.from({ length: profile.loginClientCount }, (_, position) => {
+    return new LoginClient({ ...connection(position + 1), checker, nodes, admin, position });
+  });
+  return [admin, ...clients];
 }
 
 const listClients = [TwoPortsClient, DatabaseListClient, PlainDelClient];

@@ -25,6 +25,7 @@ import { GroupChecker, type OnCommitted } from './group-checker.ts';
 import { findNote, GuardChecker } from './guard-checker.ts';
 import { LateChecker } from './late-checker.ts';
 import { LeaseBook } from './lease-book.ts';
+import { isDenial, LoginChecker } from './login-checker.ts';
 import { MessageChecker } from './message-checker.ts';
 import { Nemesis } from './nemesis.ts';
 import { Network, type NetworkPort } from './network.ts';
@@ -103,6 +104,7 @@ export class World {
   readonly collections: CollectionChecker;
   readonly ephemeral: EphemeralChecker;
   readonly pipelines = new PipelineChecker();
+  readonly logins = new LoginChecker(() => this.scheduler.nowMicros);
   readonly tokens = new TokenChecker();
   readonly votes: VoteChecker;
   readonly guard: GuardChecker;
@@ -319,6 +321,7 @@ export class World {
     return Array.from({ length: profile.partitionCount + 1 }, (_, partition) => {
       const onCommitted: OnCommitted = (entry, effects) => {
         this.votes.committed(effects);
+        this.logins.committed(partition, entry.index, effects);
         for (const each of effects) {
           this.pipelines.committed(each);
           if (each.kind === 'put') {
@@ -369,6 +372,8 @@ export class World {
       votes: this.votes,
       guard: this.guard,
       late: this.late,
+      logins: this.logins,
+      nodes: () => this.roster.active,
       asyncWaits: this.asyncWaits,
       strikeNow: () => this.nemesis.strikeNow(),
       delay: (nodeId, pauseMs) => this.nemesis.delay(nodeId, pauseMs),
@@ -442,6 +447,7 @@ export class World {
             this.asyncWaits.written(args, reply);
             const refusal = /^(NOSCRIPT|LOCKED|TRYAGAIN the lock was not acquired)\b/;
             if (reply.kind !== 'error' || refusal.test(reply.text)) return;
+            if (isDenial(reply) && this.logins.has(id)) return;
             if (reply.text === OTHER_PORT.text && args[1]?.startsWith('claimed-')) return;
             const isBlind = [OWNER_NOT_NAMED.text, STAYS_TAKEN.text].includes(reply.text);
             if (isBlind && args.join().includes('plainly-')) return;
