@@ -8,6 +8,7 @@ function mutant(name: string, breaks: string, edit: Edit): Mutant {
 /** Nodes often restart or join, and accept clients before they know the users. */
 const profile: ProfileFields = {
   ...noClients,
+  clientCount: 1,
   loginClientCount: 3,
   faults: ['crash', 'add', 'replace'],
   faultEveryMs: 1_000,
