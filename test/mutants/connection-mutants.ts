@@ -23,11 +23,19 @@ export const connectionMutants: readonly Mutant[] = [
     from: '(mayBeGone && isLock)',
     to: 'mayBeGone',
   }),
-  mutant('large-reply-dropped', 'a leader drops a large reply if the link is full', 3, {
-    file: 'src/execution/request-receiver.ts',
-    from: 'if (!isLarge)',
-    to: 'if (true)',
-  }),
+  {
+    ...mutant('large-reply-dropped', 'a leader drops a large reply if the link is full', 3, {
+      file: 'src/execution/request-receiver.ts',
+      from: 'if (!isLarge)',
+      to: 'if (true)',
+    }),
+    profile: {
+      batchClientCount: 2,
+      faults: [],
+      connectionLimits: {},
+      knobs: { shareCountMax: 1_024, sharedRequestCount: 8_192, shareBytesMax: 1_000_000 },
+    },
+  },
   mutant('trial-kept', 'a command that runs out of its trial is not rolled back', 1, {
     file: 'src/execution/execution.ts',
     from: 'context.attempt.discard();',

@@ -306,7 +306,7 @@ export const lateMutants: readonly Mutant[] = [
         to: '(this.#find(stamp) ?? { index: stamp.index })',
       },
     ],
-    catcher: 'redlock',
+    catcher: 'late-locks',
   },
   trusting('lost', 'after a lost attempt'),
   trusting('refused', 'after a refused attempt'),

@@ -1,7 +1,8 @@
+import { noClients } from '../sim/profile.ts';
 import type { Mutant } from './mutant.ts';
 
-/** Without faults, every overload tests the extension that waits. */
-const overloaded = { overloadClientCount: 1, faults: [] };
+/** Faults would excuse an expiry, and the waiting requests of other clients would delay it. */
+const overloaded = { ...noClients, clientCount: 0, overloadClientCount: 1, faults: [] };
 
 /** Mutants that break tokens, log time or the commands that a leader runs. */
 export const leaseMutants: readonly Mutant[] = [

@@ -56,7 +56,7 @@ export interface Mutant {
   readonly nodes?: number | undefined;
   /** For the comparison: runs only the clients whose name contains this text. */
   readonly client?: string;
-  /** For the simulator: the faults, clients and settings that the bug needs. A seed draws the rest. */
+  /** For the simulator: the faults, clients and knobs that the bug needs. Seeds draw the rest. */
   readonly profile?: ProfileFields;
   /**
    * The first seed to try, for a rare bug. The simulator's mutants have none, because each change

@@ -178,7 +178,7 @@ const searches: readonly Omit<Stage, 'isGate'>[] = [
     summary: 'the simulator on new seeds: thousands of short ones, long ones, and sick parts',
     steps: ({ minutes }) =>
       [
-        [`--seeds=${Math.max(shortSeedCountMin, Math.ceil(100 * minutes))}`],
+        [`--seeds=${Math.max(shortSeedCountMin, Math.ceil(100 * minutes))}`, '--every-invariant'],
         [`--seeds=${Math.max(6, Math.ceil(2 * minutes))}`, '--long'],
         [`--seeds=${Math.ceil(2 * minutes)}`, '--partial'],
       ].map((flags) => program('sim', '--jobs=2', '--keep-going', ...flags)),

@@ -173,7 +173,7 @@ export class Network<Frame> {
     return this.#link(from, to).up;
   }
 
-  /** Returns whether every packet in flight since then has arrived quickly, unless it was blocked. */
+  /** Returns whether the open links have delivered every packet quickly since then. */
   wasFlawlessSince(sinceMicros: number): boolean {
     return this.#flawedUntilMicros < sinceMicros;
   }

@@ -57,7 +57,7 @@ export class StateTrace {
   }
 }
 
-/** Splits a line into the words that may be keys or owners. A colon may end a word or be part of it. */
+/** Splits a line into the words that may be keys or owners, which may contain colons and dots. */
 export function wordsOf(line: string): readonly string[] {
   return line.split(/[:.]?(?:[\s,;"()[\]]+|$)/);
 }

@@ -10,6 +10,7 @@ import {
   STAYS_TAKEN,
 } from '../../src/policies/redlock/port-refusals.ts';
 import { type Entry, replicaOf } from '../../src/raft/types.ts';
+import type { Reply } from '../../src/resp/reply.ts';
 import type { PeerHello, Refusal } from '../../src/transport/handshake.ts';
 import type { RaftPacket } from '../../src/transport/packet.ts';
 import { Prng } from '../harness/prng.ts';
@@ -52,7 +53,7 @@ import { TokenChecker } from './token-checker.ts';
 import { type OtherClient, otherClients } from './traffic.ts';
 import { TransactionChecker } from './transaction-checker.ts';
 import { TrustBook } from './trust-book.ts';
-import { check } from './violation.ts';
+import { check, testedInvariants } from './violation.ts';
 import { redlockKeys, VoteChecker } from './vote-checker.ts';
 
 export interface WorldOptions extends ProfileOptions {
@@ -80,6 +81,7 @@ const upgradeStepMs = 500;
 const cancelMicrosMax = 2_000_000;
 /** A node sees that a client which didn't read has left, and ends its waits, within this time. */
 const withdrawalMicrosMax = 2_000_000 + cancelMicrosMax;
+const givesNoError = 'a healthy cluster gives no error';
 const watchMicros = 1_000_000;
 const clientDelayMicrosMax = 2_000;
 
@@ -296,8 +298,10 @@ export class World {
 
   #checkComparison({ nodeId, process }: SimNode): void {
     const describe = (): string => `node ${nodeId}`;
-    const isDisputed = (process?.cluster?.comparison.disputedIds.length ?? 0) > 0;
-    check(!isDisputed || this.corruptedIds.size > 0, 'equal replicas cause no report', describe);
+    const disputedIds = process?.cluster?.comparison.disputedIds;
+    if (disputedIds !== undefined && this.corruptedIds.size === 0) {
+      check(disputedIds.length === 0, 'equal replicas cause no report', describe);
+    }
     for (const { hasDiverged, ready } of process?.partitions ?? []) {
       if (!hasDiverged) continue;
       check(this.corruptedIds.has(nodeId), 'only a wrong replica is outvoted', describe);
@@ -445,18 +449,12 @@ export class World {
             this.#trace?.tell(describe(), true);
             this.late.written(sent, reply);
             this.asyncWaits.written(args, reply);
-            const refusal = /^(NOSCRIPT|LOCKED|TRYAGAIN the lock was not acquired)\b/;
-            if (reply.kind !== 'error' || refusal.test(reply.text)) return;
-            if (isDenial(reply) && this.logins.has(id)) return;
-            if (reply.text === OTHER_PORT.text && args[1]?.startsWith('claimed-')) return;
-            const isBlind = [OWNER_NOT_NAMED.text, STAYS_TAKEN.text].includes(reply.text);
-            if (isBlind && args.join().includes('plainly-')) return;
-            if (this.late.followsHangUp(sent, reply)) return;
-            check(
-              !this.#wasFlawlessSince(readAtMicros),
-              'a healthy cluster gives no error',
-              describe,
-            );
+            if (reply.kind !== 'error' && testedInvariants.has(givesNoError)) return;
+            // A request may wait in its socket long before the node reads it.
+            if (!this.#wasFlawlessSince(sent.arrivesAtMicros)) return;
+            const isLogin = isDenial(reply) && this.logins.has(id);
+            if (isLogin || isRefusal(args, reply) || this.late.followsHangUp(sent, reply)) return;
+            check(reply.kind !== 'error', givesNoError, describe);
           },
         }),
       wasHealthySince: (nodeId, sinceMicros) => {
@@ -722,6 +720,15 @@ export class World {
     if (node === undefined) throw new RangeError(`unknown node ${nodeId}`);
     return node;
   }
+}
+
+/** Returns whether a reply is one of the errors with which a healthy cluster refuses a command. */
+function isRefusal(args: readonly string[], reply: Reply): boolean {
+  if (reply.kind !== 'error') return false;
+  if (reply.text === OTHER_PORT.text) return args[1]?.startsWith('claimed-') === true;
+  const isBlind = [OWNER_NOT_NAMED.text, STAYS_TAKEN.text].includes(reply.text);
+  if (isBlind) return args.join().includes('plainly-');
+  return /^(NOSCRIPT|LOCKED|TRYAGAIN the lock was not acquired)\b/.test(reply.text);
 }
 
 function shorten(text: string, lengthMax: number): string {
