@@ -55,7 +55,7 @@ export const generalInvariants = [
   'a holder keeps its lock for the time to live after a heartbeat',
 
   // Replies.
-  'replies are valid RESP3',
+  'replies are valid RESP',
   'a reply matches its request',
   'reads are linearizable',
   'only a held lock rejects an acquisition',
@@ -109,6 +109,14 @@ export const generalInvariants = [
   'messages are delivered once and in order',
   'no message is skipped',
   'a message arrives on its own channel',
+
+  // Logins.
+  'no client gets data without a login',
+  'no client gets data without the permission',
+  'a setup command gets no transient error',
+  'a connection keeps its user and name',
+  'a client writes in its own database',
+  'a client that logs in works again after faults end',
 
   // Redlock.
   'a quorum keeps its lease',

@@ -1,5 +1,6 @@
 import { expect, test } from 'vitest';
 import { probe } from './liveness.ts';
+import { LoginChecker } from './login-checker.ts';
 import type { World } from './world.ts';
 
 /** Probes a group that commits an entry in every tick, and whose replica applies it later. */
@@ -16,6 +17,7 @@ function probeWithLag(lagTicks: number): Promise<void> {
     probeKeys: () => [],
     stopClients: () => undefined,
     scheduler: { nowMicros: 0 },
+    logins: new LoginChecker(() => 0),
     asyncWaits: { settle: () => undefined },
   };
   return probe(world as unknown as World, (ms) => {

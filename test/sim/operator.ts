@@ -189,7 +189,8 @@ export class Operator {
     const untilMicros = scheduler.nowMicros + patienceMs * 1_000;
     const look = (): void => {
       if (over) return;
-      const hopeless = node.process !== process || scheduler.nowMicros > untilMicros;
+      const isLost = node.process !== process || socket?.hasEnded === true;
+      const hopeless = isLost || scheduler.nowMicros > untilMicros;
       if (hopeless) end(again);
       else scheduler.after(lookMs * 1_000, look);
     };

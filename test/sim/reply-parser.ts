@@ -2,7 +2,7 @@ import type { ByteString } from '../../src/base/byte-string.ts';
 import { bulk, error, integer, NULL, type Reply, simple } from '../../src/resp/reply.ts';
 import { check, Violation } from './violation.ts';
 
-const invariant = 'replies are valid RESP3';
+const invariant = 'replies are valid RESP';
 
 /** Parses the text of one write, which consists of whole replies. */
 export class ReplyParser {

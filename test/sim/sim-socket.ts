@@ -162,6 +162,11 @@ export class SimSocket implements Socket {
     return request;
   }
 
+  /** Whether the client has closed the connection, or has learnt of its end. */
+  get hasEnded(): boolean {
+    return this.#isClosedByClient;
+  }
+
   /** Whether the client still expects a reply. */
   get isWaiting(): boolean {
     if (this.#isClosedByClient || this.#isClosedByNode) return false;
