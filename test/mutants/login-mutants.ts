@@ -15,7 +15,7 @@ const profile: ProfileFields = {
   knobs: { usersWaitMs: 1 },
 };
 
-/** Mutants for logins, permissions and the setup of connections. The first two are bugs of 0.7.0. */
+/** Mutants for logins and the setup of connections. The first two are bugs of 0.7.0. */
 export const loginMutants: readonly Mutant[] = [
   mutant('setup-fails', 'a starting node answers a setup command with a transient error', {
     file: 'src/connection/dispatch.ts',

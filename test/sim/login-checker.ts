@@ -21,7 +21,7 @@ export interface Knowledge {
 /** A client has received data of the vault. */
 export interface Access extends Credentials {
   readonly kind: 'key' | 'channel';
-  /** When the client connected, and when it asked for the key or the message's lock was requested. */
+  /** When the client connected, and when the key or the message's lock was requested. */
   readonly atLogin: Knowledge;
   readonly atRequest: Knowledge;
 }

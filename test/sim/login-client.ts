@@ -23,8 +23,8 @@ const restartOneIn = 8;
 
 /**
  * An application with two connections, one for commands and one for its subscriptions. In each
- * round, it asks for its user and name, reads the vault, writes a key of its own, and publishes to its
- * own channel. The round is complete when that message arrives.
+ * round, it asks for its user and name, reads the vault, writes a key of its own, and publishes to
+ * its own channel. The round is complete when that message arrives.
  */
 export class LoginClient {
   readonly #options: LoginClientOptions;

@@ -95,9 +95,9 @@ const guardedKeys = [
 ];
 
 /**
- * One process of a simulated node. It replaces `node/node.ts` and the ports, and runs the
- * product's `Server` and `TurnLoop` in virtual time. While the process is paused, its inputs are
- * queued, as in the sockets of a stopped process. When it resumes, its timer runs first, as in Node.
+ * One process of a simulated node. It replaces `node/node.ts` and the ports, and runs the product's
+ * `Server` and `TurnLoop` in virtual time. While the process is paused, its inputs are queued, as
+ * in the sockets of a stopped process. When it resumes, its timer runs first, as in Node.
  */
 export class SimProcess implements DiskUser {
   /** The pauses that have ended, oldest first. */
