@@ -229,7 +229,8 @@ export async function followUsers(
     },
   };
   users.forgetChanges();
-  users.onChange = () => turn.enqueue(worker);
+  // Messages flow even while an overload stops all commands, so this must not wait among those.
+  users.onChange = () => turn.deliveries.add(worker);
   storeFirstUsers(users, node, options);
 }
 

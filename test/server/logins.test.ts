@@ -62,6 +62,20 @@ test.each([
   expect(client.isOpen).toBe(stays);
 });
 
+test('an overloaded node stops the messages of a subscriber that has lost its channel', async () => {
+  const { cluster, admin, node } = open();
+  const following = follow(node);
+  cluster.run(500);
+  await following;
+  const client = node.open();
+  ask(client, 'AUTH app old');
+  ask(client, 'SUBSCRIBE news:a');
+  vi.spyOn(node.partition(1), 'full', 'get').mockReturnValue(true);
+  ask(admin, 'ACL SETUSER app resetchannels');
+  cluster.run(500);
+  expect(client.isOpen).toBe(false);
+});
+
 test.each(['DELUSER app', 'SETUSER app <old >new'])(
   'a node that starts without a leader obeys an ACL %s that is only in its log',
   async (change) => {
