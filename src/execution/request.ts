@@ -219,6 +219,12 @@ export class Request implements Waiter {
     return this;
   }
 
+  /** Adds a step that corrects the leader's reply before any other step reads it. */
+  addFirstStep(step: Step): void {
+    assert(!this.isAnswered, 'steps are added before the reply');
+    this.#steps = [step, ...(this.#steps ?? [])];
+  }
+
   /** Sets the only listener, which is called when the request becomes done. */
   onDone(listener: (reply: Reply) => void): this {
     this.#onDone = listener;

@@ -81,13 +81,29 @@ function settle(
       if (fate.reply !== undefined) return request.finish(fate.reply);
       return fail(context, request, leaderLost);
     case 'unknown':
+      if (idempotent && !isOvertaken) return repeat(request);
       request.mayHaveRun = true;
-      if (idempotent && !isOvertaken) return request.queue();
       if (request.mayWait) return refuse(context, request, UNBLOCKED);
       return fail(context, request, leaderLost);
     default:
       return assertNever(fate);
   }
+}
+
+/**
+ * Queues an idempotent request again, although its first attempt may have taken effect. Suppose
+ * that this attempt has acquired a lock, and the leader then drops the second one as late. `LATE`
+ * would tell the client that it holds nothing, so every error becomes `UNCERTAIN`.
+ */
+function repeat(request: Request): void {
+  if (!request.mayHaveRun) {
+    request.addFirstStep((reply, next) => {
+      const deniesEffect = reply.kind === 'error' && reply.reason !== 'uncertain';
+      next(deniesEffect ? uncertain(leaderLost) : reply);
+    });
+  }
+  request.mayHaveRun = true;
+  request.queue();
 }
 
 /** Answers with the error that says whether the request may have taken effect. */
