@@ -1,6 +1,7 @@
 import { array, bulk, NULL, OK, ONE, type Reply } from '../../src/resp/reply.ts';
 import { ClientConnection, type ConnectionOptions } from './client-connection.ts';
 import type { LeaseBook } from './lease-book.ts';
+import type { SimSocket } from './sim-socket.ts';
 import { check, couldFail, Violation } from './violation.ts';
 
 export interface BatchClientOptions extends ConnectionOptions {
@@ -33,6 +34,7 @@ export class BatchClient {
   readonly #connection: ClientConnection;
   /** Pushes an element just when the batch's last request stops waiting for one. */
   readonly #pusher: ClientConnection;
+  #socket: SimSocket | undefined;
   #keys: string[] = [];
   #tag = '';
   #unanswered: Line[] = [];
@@ -44,7 +46,13 @@ export class BatchClient {
 
   constructor(options: BatchClientOptions) {
     this.#options = options;
-    this.#connection = new ClientConnection(options, { lost: (isOrderly) => this.#end(isOrderly) });
+    this.#connection = new ClientConnection(options, {
+      // A node without a leader doesn't await the end of a wait, so this is like a reset.
+      closing: (reason) => {
+        this.#isDisturbed ||= reason === 'this node reaches no leader';
+      },
+      lost: (isOrderly) => this.#end(isOrderly),
+    });
     this.#pusher = new ClientConnection(options, { lost: () => undefined });
   }
 
@@ -64,6 +72,7 @@ export class BatchClient {
   #send(): void {
     const { prng, scheduler } = this.#options;
     const { socket, id } = this.#connection;
+    this.#socket = socket;
     const cleanUp: Line[] = this.#keys.length > 0 ? [[['DEL', ...this.#keys]]] : [];
     this.#keys = [];
     this.#tag = `{batch:${this.#options.id}}${id}`;
@@ -160,6 +169,7 @@ export class BatchClient {
     couldFail(getsItsReply);
     const [[args] = []] = this.#unanswered;
     if (args === undefined) return;
+    if (this.#socket?.isDismissed) return this.#checkNotRun(args);
     const race = this.#race;
     const isWaiting = race !== undefined && args[1] === race.key;
     check(isWaiting, getsItsReply, () => `${args[0]} ${args[1]} got none`);
@@ -169,6 +179,16 @@ export class BatchClient {
       const isKept = book.leaseAt(0, race.key, Number.POSITIVE_INFINITY) !== undefined;
       if (race.isPushed) check(isKept, getsItsReply, () => `BLPOP ${race.key} took the element`);
       this.#keys.push(race.key);
+    });
+  }
+
+  /** A node without a leader closes the connection after its last reply, and runs nothing more. */
+  #checkNotRun([name, key = '']: readonly string[]): void {
+    const { scheduler, book } = this.#options;
+    if (name !== 'SET' && name !== 'RPUSH') return;
+    scheduler.after(settleMicros, () => {
+      const hasRun = book.versionsOf({ db: 0, key }).some(({ lease }) => lease !== undefined);
+      check(!hasRun, getsItsReply, () => `${name} ${key} ran, but got none`);
     });
   }
 

@@ -152,7 +152,9 @@ export class LeaseBook {
   /** Returns the keys that a text names, or else those that an owner in the text has held. */
   findKeysIn(text: string): readonly string[] {
     const words = new Set(wordsOf(text));
-    const names = [...this.#groups.values()].flatMap((group) => [...group.names.values()]);
+    const names = [...this.#groups.values()].flatMap((group) => {
+      return group.keepsLocks ? [...group.names.values()] : [];
+    });
     const isOwned = (name: KeyName): boolean =>
       this.versionsOf(name).some(({ lease }) => {
         return lease && holdersOf(lease).some(({ owner }) => /\D/.test(owner) && words.has(owner));

@@ -267,6 +267,10 @@ export class SimSocket implements Socket {
       this.#checkDispatched();
   }
 
+  get isDismissed(): boolean {
+    return this.#isDismissed;
+  }
+
   /** The node has its own reason to run no more requests, such as a wrong password. */
   dismissed(): void {
     this.#isDismissed = true;

@@ -1,4 +1,5 @@
 import { type AppliedEffect, isKeyEffect, keyOf, leaseAfter } from '../../src/keyspace/effect.ts';
+import { holdersOf } from '../../src/keyspace/holders.ts';
 import type { Partition } from '../../src/partition/partition.ts';
 import { type Entry, nodeOf } from '../../src/raft/types.ts';
 import type { Scheduler } from './scheduler.ts';
@@ -32,7 +33,9 @@ export class StateTrace {
       if (!isKeyEffect(effect)) return effect.kind;
       const lease = leaseAfter(effect);
       if (lease === undefined) return `${effect.kind} ${keyOf(effect).key}`;
-      const { key, value, token, expiresAtMs } = lease;
+      const { key, token, expiresAtMs } = lease;
+      const owners = holdersOf(lease).map(({ owner }) => owner);
+      const value = shorten(owners.length > 0 ? owners.join(' ') : lease.value, 200);
       return `${effect.kind} ${key} ${value} token ${token} until ${expiresAtMs}`;
     });
     const place = `partition ${partition} commits ${entry.index}/${entry.term}`;
@@ -60,4 +63,9 @@ export class StateTrace {
 /** Splits a line into the words that may be keys or owners, which may contain colons and dots. */
 export function wordsOf(line: string): readonly string[] {
   return line.split(/[:.]?(?:[\s,;"()[\]]+|$)/);
+}
+
+/** Returns the start of a text, as one printable line. */
+export function shorten(text: string, lengthMax: number): string {
+  return text.slice(0, lengthMax).replace(/[^!-~]+/g, ' ');
 }

@@ -48,7 +48,7 @@ import {
 } from './sim-client.ts';
 import { foundersOf, type NodeObserver, SimNode } from './sim-node.ts';
 import { type SentRequest, SimSocket, type SimSocketOptions } from './sim-socket.ts';
-import { type OnTrace, StateTrace } from './state-trace.ts';
+import { type OnTrace, StateTrace, shorten } from './state-trace.ts';
 import { TokenChecker } from './token-checker.ts';
 import { type OtherClient, otherClients } from './traffic.ts';
 import { TransactionChecker } from './transaction-checker.ts';
@@ -183,7 +183,7 @@ export class World {
       abortsDryRuns: profile.knobs.stepsPerClockRead < 10_000,
       wasFlawlessSince: (sinceMicros) => this.#wasFlawlessSince(sinceMicros),
     });
-    this.findings = new FindingChecker({ book, trace });
+    this.findings = new FindingChecker({ book, trace: (line) => this.#trace?.tell(line, true) });
     this.late = new LateChecker({ profile, nowMicros: () => scheduler.nowMicros });
     this.groups = this.#makeGroups();
     this.network = new Network({
@@ -430,7 +430,16 @@ export class World {
           scheduler: this.scheduler,
           prng,
           delayMicrosMax: clientDelayMicrosMax,
-          events,
+          events: {
+            ...events,
+            closing: (reason) => {
+              const line = `node ${nodeId} closes a connection of client ${id}: ${reason}`;
+              this.#trace?.tell(line, true);
+              const isStranded = reason === 'this node reaches no leader';
+              if (isStranded) check(!this.isCalm, givesNoError, () => line);
+              events.closing?.(reason);
+            },
+          },
           address,
           usesRedlockPort,
           onSent: this.findings.watch(address),
@@ -729,8 +738,4 @@ function isRefusal(args: readonly string[], reply: Reply): boolean {
   const isBlind = [OWNER_NOT_NAMED.text, STAYS_TAKEN.text].includes(reply.text);
   if (isBlind) return args.join().includes('plainly-');
   return /^(NOSCRIPT|LOCKED|TRYAGAIN the lock was not acquired)\b/.test(reply.text);
-}
-
-function shorten(text: string, lengthMax: number): string {
-  return text.slice(0, lengthMax).replace(/\s+/g, ' ');
 }
