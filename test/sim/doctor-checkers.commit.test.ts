@@ -59,18 +59,18 @@ class History {
 
   acquire(name: string, expiresAtMs = this.scheduler.nowMs + ttlMs): Held {
     const holder = { peerAddress: `${name}:1`, name, account: { name: 'default' } };
+    const job = this.guard.begin(this.#program, 0);
     this.#token += 1;
     const lease = leaseOf({
       db: 0,
       key: this.key,
       type: 'string',
-      value: name,
+      value: job.owner,
       token: tokenOf(this.#token),
       expiresAtMs,
       serverExpiresAtMs: expiresAtMs,
       grant: encodeClientGrant('', this.scheduler.nowMs, holder),
     });
-    const job = this.guard.begin(this.#program, 0);
     this.guard.sent(job, ['SET', 'NX'], holder);
     this.commit([{ kind: 'put', lease, minted: true }]);
     return Object.assign(job, { lease, name });
@@ -104,10 +104,12 @@ class History {
   }
 
   /** Commits a finding, or else the note that a change was withheld. */
-  note(name: string, fields?: FindingFields): void {
+  note(name: string, fields?: FindingFields, lost?: Lease): void {
     const client = { host: name, user: 'default', name };
     const finding = fields && this.#findingOf(fields);
-    const message = encodeNote({ db: 0, key: this.key, client, isBlocked: !finding, finding });
+    const update = lost && { token: lost.token, grant: lost.grant, isReleased: true };
+    const note = { db: 0, key: this.key, client, isBlocked: !finding, finding, update };
+    const message = encodeNote(note);
     this.commit([{ kind: 'spublish', channel: noteChannel, message }]);
   }
 
@@ -215,6 +217,23 @@ describe('GuardChecker', () => {
   test('rejects a correct program that has lost its lock', () => {
     const history = new History(true, 'pool');
     expect(() => history.guard.relies(history.lapse())).toThrow('correct programs never overlap');
+  });
+
+  test('a delayed request excuses its job and the victims, but no later job', () => {
+    const history = new History(false, 'pool');
+    const { guard } = history;
+    const delayed = history.acquire('a');
+    guard.sent(delayed, ['DEL'], { peerAddress: 'a:1', name: 'a' });
+    history.expire(delayed);
+    const victim = history.acquire('b');
+    history.deleteAs(delayed);
+    history.note('a', { kind: 'late-holder', isOverlap: true }, delayed.lease);
+    guard.relies(victim);
+    const later = history.acquire('c');
+    history.expire(later);
+    expect(() => guard.relies(later)).toThrow('correct programs never overlap');
+    const blame = () => history.note('c', { kind: 'late-holder', isOverlap: true }, later.lease);
+    expect(blame).toThrow('correct programs cause no serious finding');
   });
 
   test.each([

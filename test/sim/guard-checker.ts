@@ -25,7 +25,7 @@ import {
 } from './programs.ts';
 import type { Span } from './reply-checker.ts';
 import type { Scheduler } from './scheduler.ts';
-import { check } from './violation.ts';
+import { check, couldFail } from './violation.ts';
 
 export interface GuardCheckerOptions {
   readonly scheduler: Scheduler;
@@ -46,6 +46,11 @@ export interface Job {
   /** Its latest request and lease. */
   request?: Request;
   hold?: Hold;
+  /**
+   * Whether a fault has cost it the lease, which makes any program late: the lease has expired
+   * while its request was delayed, or another such job has ended or shortened the lease.
+   */
+  isDelayed?: boolean;
 }
 
 export interface Request extends Sender {
@@ -87,8 +92,6 @@ interface Lock {
   /** Oldest first. */
   readonly holds: Hold[];
   current: Hold | undefined;
-  /** Whether a fault has delayed a request beyond its lease, which makes any program late. */
-  wasDelayed: boolean;
 }
 
 /** Bounds on what the server can have learned about a key pattern. It counts differently. */
@@ -109,6 +112,8 @@ const surplusPerIncrement = 6;
 
 /** In a cluster without faults, the entry that expires a lease is committed within this time. */
 const commitMsMax = 500;
+
+const noSeriousFinding = 'correct programs cause no serious finding';
 
 /**
  * Follows the leases of `WorkerClient` in the committed log and in its replies, and reads none of
@@ -153,8 +158,9 @@ export class GuardChecker {
 
   /** Checks that a correct program has the lock while it relies on it. */
   relies(job: Job): void {
-    const { current, wasDelayed } = this.#lockOf(job.key);
-    check(current?.job === job || wasDelayed, 'correct programs never overlap', () => {
+    if (job.isDelayed) return;
+    const { current } = this.#lockOf(job.key);
+    check(current?.job === job, 'correct programs never overlap', () => {
       return `${job.owner} relies on ${job.key}, which ${current?.job.owner ?? 'no job'} holds`;
     });
   }
@@ -187,9 +193,10 @@ export class GuardChecker {
     request.answeredAtMicros = span.answeredAtMicros;
     const isError = reply.kind === 'error';
     // On Redis, a SET XX that a fault has delayed beyond its lease would replace the next holder.
-    const isLate = job.hold?.lapse !== undefined && this.#lockOf(job.key).wasDelayed;
+    const isLate = job.hold?.lapse !== undefined && job.isDelayed;
     const mayFail = isCarelessKey(job.key) || (isLate && args.includes('XX'));
-    check(!isError || mayFail, 'correct programs get no error', () => show(request));
+    if (!mayFail) check(!isError, 'correct programs get no error', () => show(request));
+    if (!mayFail && !job.isDelayed) couldFail(noSeriousFinding);
     const isDone = reply.kind === 'simple' || (reply.kind === 'integer' && reply.value === 1);
     const isChange = isRelease(args) || args[0] === 'PEXPIRE' || args.includes('XX');
     if (isChange && !isDone) this.#checkRefusal(request, isError, span);
@@ -205,7 +212,7 @@ export class GuardChecker {
     const [name = ''] = key.split(':');
     const fresh = { handoverCount: 0, poolCount: 0, surplus: 0, isMisfit: false };
     const pattern = this.#patterns.get(name) ?? fresh;
-    const lock = { pattern, jobs: [], holds: [], current: undefined, wasDelayed: false };
+    const lock = { pattern, jobs: [], holds: [], current: undefined };
     this.#patterns.set(name, pattern);
     this.#locks.set(key, lock);
     return lock;
@@ -246,8 +253,7 @@ export class GuardChecker {
       check(lock.pattern.handoverCount > 1, 'one handover leaves the guard on', describe);
     }
     if (!isSerious(finding)) return;
-    const mayBeLate = isCarelessKey(key) || lock.wasDelayed;
-    check(mayBeLate, 'correct programs cause no serious finding', describe);
+    if (!isCarelessKey(key)) check(concernsDelay(lock, finding, token), noSeriousFinding, describe);
     if (kind !== 'lock-taken-away') return;
     const client = clientOf(finding.client);
     const isTrue =
@@ -267,7 +273,7 @@ export class GuardChecker {
       hold.lapse = { entry, atMicros: this.#nowMicros, isExpiry: by.kind === 'expire' };
       const { request } = hold.job;
       const isWaiting = request?.answeredAtMicros === Number.POSITIVE_INFINITY;
-      lock.wasDelayed ||= isWaiting && needsLock(request);
+      hold.job.isDelayed ||= isWaiting && needsLock(request);
     } else if (hold !== undefined) {
       // The log names no actor for the connection that acquired the lease.
       this.#used(hold, after, by?.kind === 'actor' ? senderOf(by) : hold, entry);
@@ -297,6 +303,7 @@ export class GuardChecker {
       this.#intrusions.set(`${sender.client} ${job.key}`, entry.index);
       if (isEnded) hold.takenBy = sender.client;
       else hold.isCut ||= isShorter;
+      if (job.isDelayed && (isEnded || isShorter)) hold.job.isDelayed = true;
       const change = after !== undefined && isEnded ? 'replace' : 'release';
       if (isCarelessKey(job.key) && (isEnded || isShorter)) {
         this.#checkIntrusion({ job, sender, hold, change, entry });
@@ -461,6 +468,16 @@ interface Intrusion {
   readonly hold: Hold;
   readonly change: 'release' | 'replace';
   readonly entry: Entry;
+}
+
+/** Returns whether a finding concerns the lease of a delayed job, or else its open request. */
+function concernsDelay({ holds }: Lock, { client }: Finding, token: number | undefined): boolean {
+  return holds.some(({ lease, job: { isDelayed, request } }) => {
+    if (!isDelayed) return false;
+    if (token !== undefined) return lease.token === token;
+    const isOpen = request?.answeredAtMicros === Number.POSITIVE_INFINITY;
+    return isOpen && request.client === clientOf(client);
+  });
 }
 
 function senderOf({ peerAddress, name }: Connection): Sender {
