@@ -38,7 +38,8 @@ class History {
     const calm = { tickMs, abortsDryRuns: false, wasFlawlessSince: () => true };
     const guard = new GuardChecker({ scheduler, book, isGuarded, ...calm });
     this.guard = guard;
-    this.findings = new FindingChecker({ book, trace: () => undefined });
+    const nowMicros = (): number => scheduler.nowMicros;
+    this.findings = new FindingChecker({ book, tickMs, nowMicros, trace: () => undefined });
   }
 
   wait(ms: number): void {
@@ -325,6 +326,23 @@ describe('FindingChecker', () => {
     history.report(late, lease);
     const { delayedByNetworkCount, delayedInClusterCount } = history.findings;
     expect([delayedByNetworkCount, delayedInClusterCount]).toEqual(counts);
+  });
+
+  test('rejects a late holder whose request has waited on a node, but not on a link', () => {
+    const reportAfter = (linkMs: number) => () => {
+      const history = new History();
+      const job = history.acquire('a');
+      history.wait(500);
+      history.sendRelease({ sentMs: 500, readMs: 500 });
+      const packet = { kind: 'request', body: Buffer.from(`DEL ${history.key}`) } as const;
+      history.findings.packetSent(packet);
+      history.wait(linkMs);
+      history.findings.packetArrived(packet);
+      history.expire(job);
+      history.report(late, job.lease);
+    };
+    expect(reportAfter(300)).toThrow('a request that a node has delayed is no finding');
+    expect(reportAfter(500)).not.toThrow();
   });
 
   test('rejects a late holder whose request has waited for a new leader', () => {

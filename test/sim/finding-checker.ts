@@ -10,15 +10,18 @@ import type { Finding } from '../../src/policies/doctor/finding.ts';
 import type { LapseUpdate } from '../../src/policies/doctor/note.ts';
 import { mayBeUnique } from '../../src/policies/redlock/levels.ts';
 import type { Entry } from '../../src/raft/types.ts';
+import type { OpaquePacket } from '../../src/transport/packet.ts';
 import { stringsOf } from './collection-request.ts';
 import type { LeaseBook, Version } from './lease-book.ts';
 import { isCarelessKey, isProgramKey } from './programs.ts';
 import type { SentRequest } from './sim-socket.ts';
-import { check } from './violation.ts';
+import { check, couldFail } from './violation.ts';
 import { redlockKeys } from './vote-checker.ts';
 
 export interface FindingCheckerOptions {
   readonly book: LeaseBook;
+  readonly tickMs: number;
+  readonly nowMicros: () => number;
   readonly trace: (line: string) => void;
 }
 
@@ -42,7 +45,23 @@ interface Command {
   readonly request: Request;
   readonly host: string | undefined;
   readonly connection: symbol;
+  /** Whether its connection has sent a pipeline, whose waits or unread replies can delay it. */
+  readonly isPipelined: boolean;
 }
+
+/** A packet with requests that has spent a noticeable time between two nodes. */
+interface Transit {
+  readonly body: Buffer;
+  readonly sentAtMicros: number;
+  readonly micros: number;
+}
+
+/** Covers the lengths of turns, the rounding of clocks, and a packet that isn't a `Transit`. */
+const slackMicros = 20_000;
+const transitMicrosMin = 10_000;
+
+const noBlameForFailover = 'a request that a failover has delayed is no finding';
+const noBlameForNode = 'a request that a node has delayed is no finding';
 
 /** The commands that can act on a lease without naming its owner. */
 const blindCommands = new Set(['DEL', 'UNLINK', 'PEXPIRE', 'GET']);
@@ -52,10 +71,12 @@ export class FindingChecker {
   findingCount = 0;
   /** Late holders whose request was sent in time, but reached its node after the deadline. */
   delayedByNetworkCount = 0;
-  /** Late holders whose request reached its node in time, but the leader after the expiry. */
+  /** Late holders whose request reached its node in time, in a way that the leader can't see. */
   delayedInClusterCount = 0;
   readonly #options: FindingCheckerOptions;
   readonly #commands = new Map<string, Command[]>();
+  readonly #sentAtMicros = new WeakMap<OpaquePacket, number>();
+  readonly #transits: Transit[] = [];
 
   constructor(options: FindingCheckerOptions) {
     this.#options = options;
@@ -66,15 +87,35 @@ export class FindingChecker {
     const host = address && splitAddress(address).host;
     const connection = Symbol();
     let queue: (readonly string[])[] | undefined;
+    let previous: Request | undefined;
+    let isPipelined = false;
     return (request) => {
       const [name] = request.args;
+      if (previous !== undefined && !/^(CLIENT|SELECT)$/.test(previous.args[0] ?? '')) {
+        isPipelined ||= previous.settledAtMicros > request.sentAtMicros;
+        if (!isPipelined) this.#noteDelay(previous);
+      }
+      previous = request;
       if (name === 'MULTI' || name === 'DISCARD') queue = name === 'MULTI' ? [] : undefined;
       else if (queue !== undefined && name !== 'EXEC') queue.push(request.args);
       else {
-        for (const args of queue ?? [request.args]) this.#add({ args, request, host, connection });
+        const sender = { request, host, connection, isPipelined };
+        for (const args of queue ?? [request.args]) this.#add({ args, ...sender });
         queue = undefined;
       }
     };
+  }
+
+  packetSent(packet: OpaquePacket): void {
+    if (packet.kind === 'request') this.#sentAtMicros.set(packet, this.#options.nowMicros());
+  }
+
+  /** Called when a packet reaches a machine, even if its node is paused. */
+  packetArrived(packet: OpaquePacket): void {
+    const sentAtMicros = this.#sentAtMicros.get(packet);
+    if (sentAtMicros === undefined) return;
+    const micros = this.#options.nowMicros() - sentAtMicros;
+    if (micros > transitMicrosMin) this.#transits.push({ body: packet.body, sentAtMicros, micros });
   }
 
   /** Call this after the lease book has the entry. */
@@ -128,12 +169,25 @@ export class FindingChecker {
   }
 
   #add(command: Command): void {
-    const { args } = command;
-    const key = args[args[0]?.startsWith('EVAL') ? 3 : 1];
+    const key = findKey(command);
     if (key === undefined) return;
     const known = this.#commands.get(key);
     if (known === undefined) this.#commands.set(key, [command]);
     else known.push(command);
+  }
+
+  /** Counts a request whose lease has expired while it waited, because the doctor may blame it. */
+  #noteDelay(request: Request): void {
+    const { args, arrivesAtMicros, settledAtMicros } = request;
+    const { book, tickMs } = this.#options;
+    const key = findKey(request);
+    if (key === undefined || isAcquisition(request)) return;
+    const fromMicros = arrivesAtMicros + 2_000 * tickMs + slackMicros;
+    if (settledAtMicros <= fromMicros) return;
+    const [held, end] = book.versionsBetween(key, fromMicros, settledAtMicros);
+    if (held?.lease === undefined || !end?.isExpiry || end.appendedAtMicros < fromMicros) return;
+    if (!isProgramKey(key) && !args.includes(held.lease.value)) return;
+    couldFail(end.term === held.term ? noBlameForNode : noBlameForFailover);
   }
 
   /** `PlainDelClient` can end or shorten a lease without its owner, if that has only one vote. */
@@ -189,7 +243,8 @@ export class FindingChecker {
     const hasSuccessor = versions.slice(at + 1).some(isOther);
     check(hasSuccessor || !finding.isOverlap, 'an overlap had a second holder', describe);
 
-    const requests = this.#findRequests(finding, owners, appendedAtMicros);
+    const commands = this.#findCauses(finding, owners, appendedAtMicros);
+    const requests = commands.map(({ request }) => request);
     check(requests.length > 0, 'a late holder has sent a request', describe);
     if (!isExpired) return;
     const { timeMs, term, appendedAtMicros: fromMicros } = findStart(versions, hold) ?? last;
@@ -203,26 +258,54 @@ export class FindingChecker {
       return;
     }
     const wasRead = requests.every(({ readAtMicros }) => readAtMicros < deadlineMicros);
-    const isRetry = wasRead && end.term !== term;
-    check(!isRetry, 'a request that a failover has delayed is no finding', describe);
+    if (wasRead) check(end.term === term, noBlameForFailover, describe);
+    // Another client may have ended the overdue lease. The guard then names the client it blocks.
+    if (finding.isGuarded && !end.isExpiry) return;
+    const mayLookLate = (command: Command): boolean =>
+      this.#dateAtLatest(command, finding.key, appendedAtMicros) >= deadlineMicros;
+    check(commands.some(mayLookLate), noBlameForNode, describe);
     this.delayedInClusterCount += 1;
   }
 
-  /** Returns the requests that may have caused a finding, because they could still run. */
-  #findRequests(
+  /**
+   * Returns the latest arrival that a leader may assume. Each node reports how long it has kept a
+   * request, but no node can measure the time on the link between them.
+   */
+  #dateAtLatest({ request, isPipelined }: Command, key: string, ranAtMicros: number): number {
+    const { book, tickMs } = this.#options;
+    const { arrivesAtMicros, readAtMicros } = request;
+    const linkMicros = this.#transits
+      .filter(({ sentAtMicros, body }) => sentAtMicros >= readAtMicros && body.includes(key))
+      .reduce((longest, { micros }) => Math.max(longest, micros), 0);
+    // The two nodes measure with different clocks, and each may overlook one tick of a pause.
+    const driftMicros = 2 * (book.rateMax - 1) * Math.max(0, ranAtMicros - arrivesAtMicros);
+    const errorMicros = driftMicros + 2_000 * tickMs + slackMicros;
+    return (isPipelined ? readAtMicros : arrivesAtMicros) + linkMicros + errorMicros;
+  }
+
+  /** Returns the commands that may have caused a finding, because they could still run. */
+  #findCauses(
     { key, client }: Finding,
     owners: readonly string[],
     atMicros: number,
-  ): readonly Request[] {
+  ): readonly Command[] {
     const isCause = ({ args, request, host = client.host }: Command): boolean => {
       if (request.readAtMicros === 0 || request.settledAtMicros < atMicros) return false;
-      if (args[0] === 'KLOCK' || args.includes('NX')) return false;
+      if (isAcquisition({ args })) return false;
       const isBlind =
         (blindCommands.has(args[0] ?? '') || args.includes('XX')) && host === client.host;
       return isBlind || args.slice(2).some((arg) => owners.includes(arg));
     };
-    return (this.#commands.get(key) ?? []).filter(isCause).map(({ request }) => request);
+    return (this.#commands.get(key) ?? []).filter(isCause);
   }
+}
+
+function findKey({ args }: Pick<Command, 'args'>): string | undefined {
+  return args[args[0]?.startsWith('EVAL') ? 3 : 1];
+}
+
+function isAcquisition({ args }: Pick<Command, 'args'>): boolean {
+  return args[0] === 'KLOCK' || args.includes('NX');
 }
 
 /** The holder may notice its loss many entries later. */

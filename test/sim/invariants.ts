@@ -177,6 +177,7 @@ export const generalInvariants = [
   'a late holder has lost its lease',
   'a late holder has sent a request',
   'a request that a failover has delayed is no finding',
+  'a request that a node has delayed is no finding',
 
   // Availability.
   'the server does not throw',

@@ -175,6 +175,7 @@ export class World {
     this.votes = new VoteChecker(this.book, () => scheduler.nowMicros);
     const trace = (line: string): void => this.#trace?.tell(line);
     const { book } = this;
+    const nowMicros = (): number => scheduler.nowMicros;
     this.guard = new GuardChecker({
       scheduler,
       book,
@@ -183,8 +184,13 @@ export class World {
       abortsDryRuns: profile.knobs.stepsPerClockRead < 10_000,
       wasFlawlessSince: (sinceMicros) => this.#wasFlawlessSince(sinceMicros),
     });
-    this.findings = new FindingChecker({ book, trace: (line) => this.#trace?.tell(line, true) });
-    this.late = new LateChecker({ profile, nowMicros: () => scheduler.nowMicros });
+    this.findings = new FindingChecker({
+      book,
+      trace: (line) => this.#trace?.tell(line, true),
+      tickMs: profile.tickMs,
+      nowMicros,
+    });
+    this.late = new LateChecker({ profile, nowMicros });
     this.groups = this.#makeGroups();
     this.network = new Network({
       scheduler,
@@ -570,10 +576,14 @@ export class World {
         const { transport } = up(to);
         deliver(to, () => transport?.receiveFrame(from, frame));
       },
-      sentStream: (packet) => this.late.packetSent(packet),
+      sentStream: (packet) => {
+        this.late.packetSent(packet);
+        this.findings.packetSent(packet);
+      },
       receiveStream: (to, from, packet) => {
         const { transport } = up(to);
         if (packet.kind === 'snapshot') this.drainDue = true;
+        this.findings.packetArrived(packet);
         deliver(to, () => {
           this.late.packetRead(packet);
           transport?.receiveStream(from, packet);
