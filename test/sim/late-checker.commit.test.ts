@@ -23,8 +23,33 @@ function start() {
   const network = { delayMicrosMax: 300, lossOneIn: 0, duplicateOneIn: 0, holdBackOneIn: 0 };
   let nowMs = 0;
   const partition = { leaders: 1, term: 1 };
-  const profile = { tickMs: 50, drift: 0, network };
+  const profile = { tickMs: 50, drift: 0, network, partitionCount: 1 };
   const checker = new LateChecker({ profile, nowMicros: () => 1_000 * nowMs });
+  const raft = { lastIndex: 0 };
+  const replicaOf = (servingTerm: number) => {
+    const keyspace: { effects: readonly unknown[] } = { effects: [] };
+    return { servingTerm, appliedIndex: 0, counts: { installedSnapshots: 0 }, raft, keyspace };
+  };
+  /** The clients use the follower, which applies each entry at once unless it lags. */
+  const [follower, leader] = [{ ...replicaOf(0), lags: false }, replicaOf(1)];
+  const observe = (atMs: number): void => {
+    nowMs = atMs;
+    leader.servingTerm = partition.term;
+    checker.observe(
+      [follower, leader].map((it, at) => ({ nodeId: at + 1, process: { partitions: [it, it] } })),
+    );
+  };
+  const commit = (effects: readonly object[], atMs: number): void => {
+    raft.lastIndex += 1;
+    leader.appliedIndex = raft.lastIndex;
+    leader.keyspace.effects = [];
+    if (!follower.lags) follower.appliedIndex = raft.lastIndex;
+    observe(atMs);
+    const entry = { index: raft.lastIndex, term: partition.term, appendedAtMicros: 1_000 * atMs };
+    // The cast is safe: the checker reads only the fields that these tests set.
+    checker.committed(effects as AppliedEffect[], entry, partition);
+  };
+  observe(0);
   const send = (times: Times, own: Partial<LateWrite> = {}, connection: object = {}) => {
     const { sentMs, hungUpMs = Infinity, pauseMs, unreadMs } = times;
     const write: LateWrite = { id: checker.nextId(), kind: 'set', place: 0, ...own };
@@ -36,7 +61,7 @@ function start() {
       socketPauses: unreadMs ? [{ fromMicros: 1_000 * unreadMs, untilMicros: 1_000 * sentMs }] : [],
       pauses: pauseMs ? [{ fromMicros: 1_000 * pauseMs[0], untilMicros: 1_000 * pauseMs[1] }] : [],
     };
-    checker.sent(write, journey, connection);
+    checker.sent(write, journey, connection, 1);
     return {
       id: write.id,
       pass(fromMs: number, untilMs: number): void {
@@ -52,22 +77,16 @@ function start() {
         const lease = { key, type: field === undefined ? 'string' : 'hash', value, token };
         const change = token === 'removed' ? { kind: 'delete', key } : { kind: 'put', lease };
         const mark = { kind: 'put', lease: { key: `${markPrefix}${write.id}` } };
-        // The cast is safe: the checker reads only these fields.
-        checker.committed(
-          [change, mark] as AppliedEffect[],
-          1_000 * atMs,
-          partition,
-          partition.term,
-        );
+        commit([change, mark], atMs);
       },
       reply(atMs: number, reply: Reply = LATE): void {
-        nowMs = atMs;
+        observe(atMs);
         checker.written(journey, reply);
         checker.answered(write.id, reply);
       },
     };
   };
-  return { checker, send, partition };
+  return { checker, send, partition, follower, leader, observe, commit };
 }
 
 /** Runs a write that was sent at 0 ms after one that was sent at 600 ms. */
@@ -125,15 +144,14 @@ describe('LateChecker', () => {
 
   test('a delay begins after the whole entry of that write', () => {
     const runPipeline = (sharesEntry: boolean) => () => {
-      const { checker, send, partition } = start();
+      const { send, commit } = start();
       const connection = {};
       const head = send({ sentMs: 0, hungUpMs: 900 }, { place: 1 }, connection);
       const tail = send({ sentMs: 0, hungUpMs: 900 }, {}, connection);
       const rival = send({ sentMs: 600 });
       for (const entry of sharesEntry ? [[head, rival]] : [[head], [rival]]) {
         const marks = entry.map(({ id }) => ({ kind: 'put', lease: { key: markPrefix + id } }));
-        // The cast is safe: the checker reads only these fields.
-        checker.committed(marks as AppliedEffect[], 800_000, partition, partition.term);
+        commit(marks, 800);
       }
       tail.run(1_000);
     };
@@ -158,6 +176,29 @@ describe('LateChecker', () => {
     expect(() => send(times).reply(1_000, OK)).toThrow('an acknowledged command ran');
   });
 
+  test('negative control: rejects LATE on a new connection, unless its node lags', () => {
+    const drop = (lags: boolean) => () => {
+      const { send, follower } = start();
+      follower.lags = lags;
+      send({ sentMs: 0 }).run(1);
+      send({ sentMs: 1_000, hungUpMs: 1_500 }).reply(2_000);
+    };
+    expect(drop(false)).toThrow('nothing has overtaken');
+    expect(drop(true)).not.toThrow();
+  });
+
+  test('accepts LATE for a field after the creation of its hash was dropped', () => {
+    const { send, follower } = start();
+    const connection = {};
+    const times = { sentMs: 1_000, hungUpMs: 1_500 };
+    follower.lags = true;
+    send({ sentMs: 0 }, { kind: 'hdel' }).run(1, 'removed');
+    const other = { kind: 'hset', place: 1 } as const;
+    send(times, { kind: 'hset' }, connection).reply(2_000);
+    send(times, other, connection).reply(2_000);
+    expect(() => send(times, other).reply(2_000)).toThrow('nothing has overtaken');
+  });
+
   test('only a flush may be partly late, and only after the same delay', () => {
     const reply = error('UNCERTAIN the command was late in some partitions');
     const calm = { waitedMs: 0, hasInstalledSnapshot: false, isStopping: false, spansLogs: false };
@@ -170,7 +211,9 @@ describe('LateChecker', () => {
   });
 
   test('a client that waits may get LATE only four seconds after its delay began', () => {
-    const { send } = start();
+    const { send, follower } = start();
+    follower.lags = true;
+    send({ sentMs: 0 }).run(1);
     expect(() => send({ sentMs: 4_900, pauseMs: [0, 5_000] }).reply(5_100)).not.toThrow();
     expect(() => send({ sentMs: 0, pauseMs: [0, 3_000] }).reply(3_100)).toThrow(waits);
     expect(() => send({ sentMs: 6_000, pauseMs: [0, 5_000] }).reply(6_001)).toThrow(waits);
@@ -183,7 +226,7 @@ describe('LateChecker', () => {
 
 /** Acquires a lock with the token 1. Its node then pauses from 1 s to 6 s. */
 function holdAndPause(acquisition: WriteKind, own: Partial<LateWrite> = {}, holdCount = 1) {
-  const { checker, send, partition } = start();
+  const { checker, send, partition, leader } = start();
   const connection = {};
   for (let count = 1; count <= holdCount; count += 1) {
     const entry = send({ sentMs: 0 }, { ...own, kind: acquisition }, connection);
@@ -194,6 +237,7 @@ function holdAndPause(acquisition: WriteKind, own: Partial<LateWrite> = {}, hold
   return {
     checker,
     partition,
+    leader,
     delayed: (kind: WriteKind, hungUpMs = Infinity) =>
       send({ ...paused, hungUpMs }, { ...own, kind }, connection),
     /** Uses another connection to the paused node. */
@@ -217,11 +261,25 @@ describe('LateChecker with locks', () => {
     expect(() => delayed('unlock').reply(6_000)).toThrow('has an older hold');
   });
 
-  test('accepts LATE from a new leader, and counts the lock that stays', () => {
-    const { checker, partition, delayed } = holdAndPause('enter');
-    partition.leaders += 1;
+  test('negative control: rejects LATE from a new leader that has the whole log', () => {
+    const { partition, delayed } = holdAndPause('enter');
+    Object.assign(partition, { leaders: 2, term: 2 });
+    expect(() => delayed('unlock').reply(6_000)).toThrow('nothing has overtaken');
+  });
+
+  test('accepts LATE from a leader with a newer snapshot, and counts the lock that stays', () => {
+    const { checker, partition, leader, delayed } = holdAndPause('enter');
+    Object.assign(partition, { leaders: 2, term: 2 });
+    Object.assign(leader, { appliedIndex: 2, counts: { installedSnapshots: 1 } });
     delayed('unlock').reply(6_000);
     expect(checker.leftLocks.size).toBe(1);
+  });
+
+  test('accepts LATE after a late removal that an earlier leader has run', () => {
+    const { partition, delayed, alsoDelayed } = holdAndPause('setnx');
+    alsoDelayed('del').run(6_000, 'removed');
+    Object.assign(partition, { leaders: 2, term: 2 });
+    expect(() => delayed('setnx').reply(6_000)).not.toThrow();
   });
 
   test('negative control: an unlock of a newer hold may get LATE, but not run', () => {
@@ -261,6 +319,18 @@ describe('LateChecker with locks', () => {
     meanwhile('renew', 2);
     expect(() => delayed('unlock').reply(6_000)).toThrow('has an older hold');
   });
+
+  test.each(['enter', 'renew'] as const)(
+    "a reader's %s needs another reader to get LATE",
+    (kind) => {
+      const { send } = start();
+      const drop = () =>
+        send({ sentMs: 1_000, pauseMs: [1_000, 6_000] }, { kind, reader: 'a' }).reply(6_000);
+      expect(drop).toThrow('nothing has overtaken');
+      send({ sentMs: 2_000 }, { kind: 'renew', reader: 'b' }).run(2_001);
+      expect(drop).not.toThrow();
+    },
+  );
 
   test('negative control: a read unlock after a further entry may get LATE, but not run', () => {
     const { checker, delayed, meanwhile } = holdAndPause('enter', { reader: 'a' });

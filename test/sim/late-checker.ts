@@ -2,11 +2,13 @@ import { limits } from '../../src/base/limits.ts';
 import { timing } from '../../src/base/timing.ts';
 import type { AppliedEffect } from '../../src/keyspace/effect.ts';
 import type { Lease } from '../../src/keyspace/lease.ts';
+import { partitionOfSlot, slotOf } from '../../src/keyspace/slot.ts';
 import type { Reply } from '../../src/resp/reply.ts';
 import type { OpaquePacket } from '../../src/transport/packet.ts';
 import { isPartlyLateFlush } from './certainty.ts';
 import { stringsOf } from './collection-request.ts';
 import type { Invariant } from './invariants.ts';
+import { type FindApplied, type LateReplica, LateReplicas } from './late-replicas.ts';
 import {
   counterKey,
   firstWriteId,
@@ -20,7 +22,7 @@ import {
 import type { Profile } from './profile.ts';
 import { answerOfError } from './reply-checker.ts';
 import type { SentRequest } from './sim-socket.ts';
-import { check, Violation } from './violation.ts';
+import { check, couldFail } from './violation.ts';
 
 /** The times of a request at its client's node. */
 export type Journey = Pick<
@@ -29,8 +31,20 @@ export type Journey = Pick<
 >;
 
 export interface LateCheckerOptions {
-  readonly profile: Pick<Profile, 'tickMs' | 'drift' | 'network'>;
+  readonly profile: Pick<Profile, 'tickMs' | 'drift' | 'network' | 'partitionCount'>;
   readonly nowMicros: () => number;
+}
+
+export interface LateNode {
+  readonly nodeId: number;
+  readonly process: { readonly partitions: readonly LateReplica[] | undefined } | undefined;
+}
+
+/** A committed entry, and the start of the turn in which its leader appended it. */
+export interface LateEntry {
+  readonly index: number;
+  readonly term: number;
+  readonly appendedAtMicros: number;
 }
 
 /** A node has passed a request on to another one. */
@@ -46,7 +60,9 @@ interface Sent {
   readonly connection: object;
   readonly passes: Pass[];
   /** The connection's last acknowledged write when this one was sent. */
-  readonly previous: Acknowledged | undefined;
+  readonly previous: Run | undefined;
+  /** The progress of its client's node. */
+  readonly findApplied: FindApplied;
   run: Run | undefined;
   isRefused: boolean;
 }
@@ -56,11 +72,10 @@ interface Run {
   readonly sent: Sent;
   /** Its position among all writes. */
   readonly position: number;
+  readonly index: number;
   readonly atMicros: number;
   /** The term of the leader that ran it. A later leader may have committed it. */
   readonly term: number;
-  /** How many leaders the partition had had by its commit. */
-  readonly leaderCount: number;
   /** The key's token after the write; undefined if the write has removed the key. */
   readonly token: number | undefined;
   /** The holds of its thread after the write, in a reentrant lock. */
@@ -75,11 +90,6 @@ interface Run {
 
 type Lateness = 'hang-up' | 'long pause';
 
-interface Acknowledged {
-  readonly run: Run;
-  readonly atMicros: number;
-}
-
 /** The live counts of the partition that has these keys. */
 interface PartitionCounts {
   readonly leaders: number;
@@ -91,6 +101,15 @@ const deadlineMicros = 1_000 * limits.leaderWaitMs;
 const turnMicros = 5_000;
 /** After a pause, a node needs this many ticks until it has read everything. */
 const settleTicks = 4;
+
+const counterApplies = 'a counter never gets LATE';
+const noFreeLock = 'a client that hung up gets no free lock';
+const noOverwrite = 'a late command never overwrites a newer write';
+const keepsNewHold = 'a late unlock never ends a newer hold';
+const keepsNewTimer = 'a late unlock never deletes the expiry of a newer hold';
+const applies = 'a late write that nothing has overtaken applies';
+const passesRemoval = 'a late removal overtakes no other late command';
+const endsOldHold = 'a late unlock applies while its thread has an older hold';
 
 /**
  * Checks the rule for late commands, from the times at which bytes reach the nodes and from the
@@ -105,14 +124,18 @@ export class LateChecker {
   /** The locks that a dropped release has left held, or whose client hung up before the grant. */
   readonly leftLocks = new Set<string>();
   readonly #options: LateCheckerOptions;
+  readonly #partitionId: number;
+  readonly #replicas = new LateReplicas();
   readonly #sent = new Map<number, Sent>();
   readonly #passes = new WeakMap<OpaquePacket, Pass>();
   /** The committed writes of each key or element. */
   readonly #histories = new Map<string, Run[]>();
   /** By key, for the keys that exist. */
   readonly #leases = new Map<string, Lease>();
+  /** By key: the index of the entry that has last created it. */
+  readonly #createdIndexes = new Map<string, number>();
   /** By connection. */
-  readonly #acknowledged = new WeakMap<object, Acknowledged>();
+  readonly #acknowledged = new WeakMap<object, Run>();
   /**
    * By connection: the entry with its last write that may have run in time. The rule dates writes
    * by their log index, so a delay begins only after that whole entry.
@@ -126,6 +149,7 @@ export class LateChecker {
 
   constructor(options: LateCheckerOptions) {
     this.#options = options;
+    this.#partitionId = partitionOfSlot(slotOf(lateTag), options.profile.partitionCount);
   }
 
   get leaderCount(): number {
@@ -137,10 +161,19 @@ export class LateChecker {
     return this.#lastId;
   }
 
-  sent(write: LateWrite, journey: Journey, connection: object): void {
-    const outcome = { run: undefined, isRefused: false };
+  /** Called after every event, before the commits of that event are reported. */
+  observe(nodes: readonly LateNode[]): void {
+    for (const { nodeId, process } of nodes) {
+      const replica = process?.partitions?.[this.#partitionId];
+      if (replica !== undefined) this.#replicas.observe(nodeId, replica, this.#options.nowMicros());
+    }
+  }
+
+  sent(write: LateWrite, journey: Journey, connection: object, nodeId: number): void {
+    const outcome = { passes: [], run: undefined, isRefused: false };
     const previous = this.#acknowledged.get(connection);
-    this.#sent.set(write.id, { write, journey, connection, passes: [], previous, ...outcome });
+    const findApplied = this.#replicas.progressOf(nodeId);
+    this.#sent.set(write.id, { write, journey, connection, previous, findApplied, ...outcome });
   }
 
   packetSent(packet: OpaquePacket): void {
@@ -155,28 +188,24 @@ export class LateChecker {
     if (pass !== undefined) pass.readAtMicros = this.#options.nowMicros();
   }
 
-  /** @param ranAtMicros the start of the turn in which the leader ran the commands */
-  committed(
-    effects: readonly AppliedEffect[],
-    ranAtMicros: number,
-    partition: PartitionCounts,
-    term: number,
-  ): void {
+  committed(effects: readonly AppliedEffect[], entry: LateEntry, partition: PartitionCounts): void {
     this.#entry = { lastPosition: this.#runCount };
     for (const effect of effects) {
       if (effect.kind === 'delete') this.#leases.delete(effect.key);
       if (effect.kind !== 'put' || !effect.lease.key.startsWith(lateTag)) continue;
       const { key, value } = effect.lease;
       this.#partition = partition;
+      if (!this.#leases.has(key)) this.#createdIndexes.set(key, entry.index);
       this.#leases.set(key, effect.lease);
+      const ranAtMicros = entry.appendedAtMicros;
       if (key === counterKey) {
-        this.#ran(Number(value) - this.#count, ranAtMicros, term);
+        this.#ran(Number(value) - this.#count, ranAtMicros, entry);
         this.#count = Number(value);
         continue;
       }
       const text = key.startsWith(markPrefix) ? key : stringsOf(effect.lease).join(' ');
       // A collection still shows the earlier writes of its other elements.
-      for (const id of idsIn(text)) if (!this.#get(id).run) this.#ran(id, ranAtMicros, term);
+      for (const id of idsIn(text)) if (!this.#get(id).run) this.#ran(id, ranAtMicros, entry);
     }
   }
 
@@ -184,7 +213,7 @@ export class LateChecker {
     const sent = this.#get(id);
     if (reply.kind !== 'error') {
       const { run, connection } = sent;
-      if (run) this.#acknowledged.set(connection, { run, atMicros: this.#options.nowMicros() });
+      if (run) this.#acknowledged.set(connection, run);
       const isTrue = (run !== undefined) === (reply.kind !== 'null');
       return check(isTrue, 'an acknowledged command ran', () => nameOf(sent));
     }
@@ -192,16 +221,17 @@ export class LateChecker {
     checkUnrefused(sent);
     if (!isLateReply(reply)) return;
     this.droppedCount += 1;
-    check(sent.write.kind !== 'incr', 'a counter never gets LATE', () => nameOf(sent));
     this.#checkDropped(sent);
   }
 
   /** Called for every reply that a node writes, to any client. */
   written(journey: Journey, reply: Reply): void {
     const nowMicros = this.#options.nowMicros();
-    if (!reportsDelay(journey.args, reply) || journey.hungUpAtMicros <= nowMicros) return;
-    const isOverdue = this.#mayBeOverdue(journey, nowMicros);
-    check(isOverdue, 'a client that waits gets no LATE within four seconds', () => {
+    if (journey.hungUpAtMicros <= nowMicros) return;
+    const isLate = reportsDelay(journey.args, reply);
+    if (!isLate && nowMicros - journey.arrivesAtMicros <= pauseMicros) return;
+    if (this.#mayBeOverdue(journey, nowMicros)) return;
+    check(!isLate, 'a client that waits gets no LATE within four seconds', () => {
       const waitedMs = Math.round((nowMicros - journey.arrivesAtMicros) / 1_000);
       return `${journey.args.join(' ')} got it after ${waitedMs} ms`;
     });
@@ -219,7 +249,7 @@ export class LateChecker {
 
   #get(id: number): Sent {
     const sent = this.#sent.get(id);
-    if (sent === undefined) throw new Violation('only commands that were sent run', `write ${id}`);
+    check(sent !== undefined, 'only commands that were sent run', () => `write ${id}`);
     return sent;
   }
 
@@ -230,23 +260,24 @@ export class LateChecker {
     return history;
   }
 
-  #ran(id: number, atMicros: number, term: number): void {
+  #ran(id: number, atMicros: number, { index, term }: LateEntry): void {
     const sent = this.#get(id);
     const { write, journey } = sent;
     const [key = '', field = ''] = targetOf(write);
     const lease = this.#leases.get(key);
     const hasHungUp = journey.hungUpAtMicros <= atMicros + turnMicros;
+    const lateness = this.#findLateness(sent, atMicros);
     this.#runCount += 1;
     const run: Run = {
       sent,
       position: this.#runCount,
+      index,
       atMicros,
       term,
-      leaderCount: this.#partition.leaders,
       token: lease?.token,
       holdCount: holdCountOf(lease, field),
       sincePosition: this.#inTime.get(sent.connection)?.lastPosition ?? 0,
-      lateness: this.#findLateness(sent, atMicros),
+      lateness,
       mayBeLate: hasHungUp || this.#mayBeOverdue(journey, atMicros),
       hasHungUp,
     };
@@ -259,6 +290,8 @@ export class LateChecker {
       this.appliedCount += 1;
       if (write.kind === 'unlock') this.unlockCount += 1;
       checkApplied(run, history);
+      const invariant = this.#findPromise(sent);
+      if (invariant !== undefined) couldFail(invariant);
     }
     history.push(run);
     if (run.token === undefined) this.leftLocks.delete(key);
@@ -267,30 +300,78 @@ export class LateChecker {
 
   /** Checks that a write has got `LATE` for a reason, and counts the lock that it leaves. */
   #checkDropped(sent: Sent): void {
-    const { write, journey, previous } = sent;
-    // Without an earlier reply, the node may lag so far that any write looks newer to it.
-    if (previous === undefined) return;
+    const { write, journey } = sent;
     const history = this.#historyOf(sent);
-    const newer = history.filter(({ position }) => position > previous.run.position);
-    const { token, holdCount = 0 } = history.at(-1 - newer.length) ?? {};
-    const keepsToken = token !== undefined && newer.every((run) => run.token === token);
-    const hasOldHold = write.kind === 'unlock' && newer.reduce(oldHoldsAfter, holdCount) > 0;
-    const leavesLock = hasOldHold || (write.kind === 'del' && keepsToken);
+    const { newer, leavesLock } = compare(write, history, this.#findKnownIndex(sent));
     if (leavesLock) this.leftLocks.add(targetOf(write)[0] ?? '');
-    if (!this.#isRemembered(previous, journey)) return;
-    // A renewal concerns the whole hash, so any other reader can overtake it.
-    if (write.kind === 'renew' && write.reader !== undefined) return;
-    const acquires = needsFreeLock(write) || write.kind === 'enter';
-    if (acquires && journey.hungUpAtMicros <= this.#options.nowMicros()) return;
     const describe = (): string =>
       `${nameOf(sent)} got LATE after [${newer.map((run) => nameOf(run.sent)).join(', ')}]`;
-    check(newer.length > 0, 'a late write that nothing has overtaken applies', describe);
-    const isOvertaken = newer.some((run) => !isRemoval(run) || run.lateness === undefined);
-    check(isOvertaken, 'a late removal overtakes no other late command', describe);
+    // Each of these would have been violated if the write had run.
+    if (needsFreeLock(write) && journey.hungUpAtMicros < Infinity) couldFail(noFreeLock);
+    const isOvertaken = newer.some((run) => run.sent.connection !== sent.connection);
+    if (isOvertaken) couldFail(write.kind === 'unlock' ? keepsNewHold : noOverwrite);
+    if (isOvertaken && write.kind === 'unlock' && write.reader) couldFail(keepsNewTimer);
+    const invariant = this.#findPromise(sent);
+    if (invariant !== undefined) check(false, invariant, describe);
+  }
+
+  /** Returns the invariant by which a late write has to apply, if any. */
+  #findPromise(sent: Sent): Invariant | undefined {
+    const { write, journey } = sent;
+    if (write.kind === 'incr') return counterApplies;
+    const acquires = needsFreeLock(write) || write.kind === 'enter';
+    if (acquires && journey.hungUpAtMicros <= this.#options.nowMicros()) return undefined;
+    const knownIndex = this.#findKnownIndex(sent);
+    const leaders = this.#replicas.leadersSince(journey.arrivesAtMicros);
+    // To a leader that has started from a later checkpoint or snapshot, every key looks written.
+    if (leaders.some(({ unknownIndex }) => unknownIndex > knownIndex)) return undefined;
+    if (this.#followsDroppedCreation(sent, knownIndex)) return undefined;
+    if (this.#meetsOtherReader(write, knownIndex)) return undefined;
+    const { newer, hasOldHold } = compare(write, this.#historyOf(sent), knownIndex);
+    if (newer.length === 0) return applies;
+    // Only the leader that has run a removal knows that it was late.
+    const isHidden = (run: Run): boolean =>
+      isRemoval(run) &&
+      run.lateness !== undefined &&
+      leaders.every(({ term }) => term === run.term);
+    if (newer.every(isHidden)) return passesRemoval;
     const hasEntered = newer.some((run) => run.sent.write.kind === 'enter');
     const needsTimer = write.reader !== undefined && hasEntered;
-    const mustCount = hasOldHold && !needsTimer && !this.#mayUndoDroppedEntry(sent);
-    check(!mustCount, 'a late unlock applies while its thread has an older hold', describe);
+    return hasOldHold && !needsTimer && !this.#mayUndoDroppedEntry(sent) ? endsOldHold : undefined;
+  }
+
+  /** Returns an index up to which the client's node knows that writes are older than the delay. */
+  #findKnownIndex({ journey, previous, findApplied }: Sent): number {
+    const tickMicros = 1_000 * this.#options.profile.tickMs;
+    const appliedIndex = findApplied(this.#findEarliestDate(journey) - tickMicros - turnMicros);
+    // The reply to a write in time carries its index, also to a node whose replica lags.
+    return Math.max(
+      appliedIndex,
+      previous === undefined || previous.mayBeLate ? 0 : previous.index,
+    );
+  }
+
+  /**
+   * A renewal concerns the whole hash, and an entry may set its field `mode`. To a later leader,
+   * the renewal of one reader also looks like a write of all fields.
+   */
+  #meetsOtherReader(write: LateWrite, knownIndex: number): boolean {
+    if (write.reader === undefined || write.kind === 'unlock') return false;
+    const [key] = targetOf(write);
+    return [...this.#sent.values()].some(({ write: other, run }) => {
+      const isNewer = run !== undefined && run.index > knownIndex;
+      return isNewer && other.reader !== write.reader && targetOf(other)[0] === key;
+    });
+  }
+
+  /** Returns whether an earlier write of the connection was dropped while the key was missing. */
+  #followsDroppedCreation({ write, connection }: Sent, knownIndex: number): boolean {
+    const [key = ''] = targetOf(write);
+    if (this.#leases.has(key) && (this.#createdIndexes.get(key) ?? 0) <= knownIndex) return false;
+    return [...this.#sent.values()].some((each) => {
+      const isEarlier = each.connection === connection && each.write.id < write.id;
+      return isEarlier && each.run === undefined && targetOf(each.write)[0] === key;
+    });
   }
 
   #mayUndoDroppedEntry(unlock: Sent): boolean {
@@ -300,22 +381,20 @@ export class LateChecker {
     );
   }
 
-  /** Returns whether the leader must know that a write is older than a request's delay. */
-  #isRemembered({ run, atMicros }: Acknowledged, journey: Journey): boolean {
-    // A new leader may have restarted, and doesn't know which writes were late.
-    if (run.leaderCount !== this.#partition.leaders) return false;
-    return atMicros < this.#findDelayStart(journey);
-  }
-
   /** Returns whether a node may regard a request as late although its client waits. */
   #mayBeOverdue(journey: Journey, nowMicros: number): boolean {
     const { tickMs, drift } = this.#options.profile;
-    // A paused node can't date what it reads, so it counts from its last tick before the pause.
-    // The same holds for a socket that the node had stopped reading.
-    const unread = { ...journey, pauses: journey.socketPauses ?? [] };
-    const startMicros = Math.min(this.#findDelayStart(journey), this.#findDelayStart(unread));
-    const keptMicros = nowMicros - startMicros + 1_000 * tickMs;
+    const keptMicros = nowMicros - this.#findEarliestDate(journey) + 1_000 * tickMs;
     return keptMicros * (1 + drift) + 10 * turnMicros > deadlineMicros;
+  }
+
+  /**
+   * A paused node can't date what it reads, so it counts from its last tick before the pause. The
+   * same holds for a socket that the node had stopped reading.
+   */
+  #findEarliestDate(journey: Journey): number {
+    const unread = { ...journey, pauses: journey.socketPauses ?? [] };
+    return Math.min(this.#findDelayStart(journey), this.#findDelayStart(unread));
   }
 
   /** Returns why a write is late, if the nodes could know that before it ran. */
@@ -363,21 +442,26 @@ export class LateChecker {
 function checkApplied(run: Run, history: readonly Run[]): void {
   const { write, connection } = run.sent;
   if (write.kind === 'incr') return;
-  const isAbandoned = needsFreeLock(write) && run.lateness === 'hang-up';
-  check(!isAbandoned, 'a client that hung up gets no free lock', () => describeRun(run));
+  if (needsFreeLock(write)) check(run.lateness !== 'hang-up', noFreeLock, () => describeRun(run));
   const forbid = (earlier: Run | undefined, invariant: Invariant): void => {
     if (earlier === undefined) return;
-    throw new Violation(invariant, `after ${nameOf(earlier.sent)}, ${describeRun(run)}`);
+    check(false, invariant, () => `after ${nameOf(earlier.sent)}, ${describeRun(run)}`);
   };
   const isRival = (each: Run): boolean =>
     isNewer(each, run) && each.sent.connection !== connection && overtakes(each);
-  if (write.kind !== 'unlock')
-    return forbid(history.findLast(isRival), 'a late command never overwrites a newer write');
+  if (write.kind !== 'unlock') return forbid(history.findLast(isRival), noOverwrite);
   const holds = holdsAfter(history, run.term);
-  if (holds.every((entry) => isNewer(entry, run)))
-    forbid(holds.find(isRival), 'a late unlock never ends a newer hold');
-  if (write.reader !== undefined)
-    forbid(holds.slice(-1).find(isRival), 'a late unlock never deletes the expiry of a newer hold');
+  if (holds.every((entry) => isNewer(entry, run))) forbid(holds.find(isRival), keepsNewHold);
+  if (write.reader !== undefined) forbid(holds.slice(-1).find(isRival), keepsNewTimer);
+}
+
+/** Compares a write with those of its key or element that follow `knownIndex`. */
+function compare(write: LateWrite, history: readonly Run[], knownIndex: number) {
+  const newer = history.filter(({ index }) => index > knownIndex);
+  const { token, holdCount = 0 } = history.at(-1 - newer.length) ?? {};
+  const keepsToken = token !== undefined && newer.every((run) => run.token === token);
+  const hasOldHold = write.kind === 'unlock' && newer.reduce(oldHoldsAfter, holdCount) > 0;
+  return { newer, hasOldHold, leavesLock: hasOldHold || (write.kind === 'del' && keepsToken) };
 }
 
 function isNewer({ sent, position }: Run, late: Run): boolean {
@@ -436,8 +520,8 @@ function reportsDelay(args: readonly string[], reply: Reply): boolean {
 }
 
 function checkUnrefused(sent: Sent): void {
-  const isKept = sent.run === undefined || !sent.isRefused;
-  check(isKept, 'a command that got LATE or CLUSTERDOWN never runs', () => nameOf(sent));
+  if (!sent.isRefused) return;
+  check(!sent.run, 'a command that got LATE or CLUSTERDOWN never runs', () => nameOf(sent));
 }
 
 function nameOf({ write }: Sent): string {

@@ -79,8 +79,8 @@ export class LateClient {
         checker.answered(write.id, reply);
         if (isLast) this.#busy.delete(connection);
       });
-      const { socket } = connection;
-      if (request !== undefined && socket !== undefined) checker.sent(write, request, socket);
+      const { socket, nodeId } = connection;
+      if (request && socket && nodeId !== undefined) checker.sent(write, request, socket, nodeId);
     }
   }
 }

@@ -147,8 +147,8 @@ export class LateLockClient {
     });
     connection.ask(['INCRBYFLOAT', key, '1.5'], (reply) => {
       // Only the leader that has dropped a command knows of it.
-      const mustFail = isDropped && leaderCount === checker.leaderCount;
-      check(!mustFail || reply.kind === 'error', 'a counter keeps its expiry', () => key);
+      if (!isDropped || leaderCount !== checker.leaderCount) return;
+      check(reply.kind === 'error', 'a counter keeps its expiry', () => key);
     });
   }
 
@@ -165,8 +165,8 @@ export class LateLockClient {
 
   #write(connection: ClientConnection, writes: readonly Write[], onDone?: () => void): void {
     const { checker } = this.#options;
-    const { socket } = connection;
-    if (socket === undefined || writes.length === 0) return;
+    const { socket, nodeId } = connection;
+    if (socket === undefined || nodeId === undefined || writes.length === 0) return;
     this.#busy.add(connection);
     for (const each of writes) {
       const write = { ...each, id: checker.nextId() };
@@ -176,7 +176,7 @@ export class LateLockClient {
         this.#busy.delete(connection);
         onDone?.();
       });
-      if (request !== undefined) checker.sent(write, request, socket);
+      if (request !== undefined) checker.sent(write, request, socket, nodeId);
     }
   }
 

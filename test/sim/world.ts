@@ -256,6 +256,7 @@ export class World {
   /** Checks the replicas that the last event may have changed. */
   observe(): void {
     this.#observeTokens();
+    this.late.observe(this.nodes);
     if (this.#touched.size === 0) return;
     const { redlockClientCount, batchClientCount, nodeCount, asyncClientCount } = this.profile;
     // The ends of waits outlast their clients' requests, and each node has its own limit for them.
@@ -344,8 +345,8 @@ export class World {
         this.#trace?.committed(partition, entry, effects);
         this.#checkDoctor(partition, entry, effects);
         const group = this.groups[partition];
-        if (group)
-          this.late.committed(effects, group.appendedAtMicros(entry), group.counts, entry.term);
+        const appendedAtMicros = group?.appendedAtMicros(entry) ?? 0;
+        if (group) this.late.committed(effects, { ...entry, appendedAtMicros }, group.counts);
         this.tokens.committed({ partition, term: entry.term }, effects);
       };
       return new GroupChecker({

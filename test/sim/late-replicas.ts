@@ -1,0 +1,69 @@
+/** The parts of a `Partition` that `LateReplicas` inspects between two events. */
+export interface LateReplica {
+  readonly servingTerm: number;
+  readonly appliedIndex: number;
+  readonly counts: { readonly installedSnapshots: number };
+  readonly raft: { readonly lastIndex: number };
+  readonly keyspace: { readonly effects: readonly unknown[] };
+}
+
+/** The time in which one replica ran commands in one term. */
+export interface Tenure {
+  readonly term: number;
+  /** The leader knows no writes up to this index, because its checkpoint or snapshot has them. */
+  readonly unknownIndex: number;
+  untilMicros: number;
+}
+
+/** Returns the index that one process had applied at a time. */
+export type FindApplied = (atMicros: number) => number;
+
+interface Seen {
+  /** Oldest first. */
+  readonly applied: { readonly index: number; readonly atMicros: number }[];
+  snapshotCount: number;
+  unknownIndex: number;
+}
+
+/**
+ * Follows the replicas of the partition with the late writes: how much of the log each has applied,
+ * and which of them lead.
+ */
+export class LateReplicas {
+  readonly #seen = new WeakMap<LateReplica, Seen>();
+  readonly #byNode = new Map<number, Seen>();
+  /** By term. */
+  readonly #tenures = new Map<number, Tenure>();
+
+  /** Called after every event. */
+  observe(nodeId: number, replica: LateReplica, nowMicros: number): void {
+    const { appliedIndex: index, counts } = replica;
+    let seen = this.#seen.get(replica);
+    if (seen === undefined) {
+      seen = { applied: [], snapshotCount: counts.installedSnapshots, unknownIndex: index };
+      this.#seen.set(replica, seen);
+      this.#byNode.set(nodeId, seen);
+    }
+    if (seen.snapshotCount !== counts.installedSnapshots) seen.unknownIndex = index;
+    seen.snapshotCount = counts.installedSnapshots;
+    if (seen.applied.at(-1)?.index !== index) seen.applied.push({ index, atMicros: nowMicros });
+    if (replica.servingTerm > 0) this.#observeLeader(replica, seen, nowMicros);
+  }
+
+  /** Returns the progress of the node's current process. */
+  progressOf(nodeId: number): FindApplied {
+    const { applied = [] } = this.#byNode.get(nodeId) ?? {};
+    return (micros) => applied.findLast(({ atMicros }) => atMicros <= micros)?.index ?? 0;
+  }
+
+  leadersSince(sinceMicros: number): readonly Tenure[] {
+    return [...this.#tenures.values()].filter(({ untilMicros }) => untilMicros >= sinceMicros);
+  }
+
+  #observeLeader(replica: LateReplica, { unknownIndex }: Seen, nowMicros: number): void {
+    const { servingTerm: term } = replica;
+    const tenure = this.#tenures.get(term) ?? { term, unknownIndex, untilMicros: 0 };
+    tenure.untilMicros = nowMicros;
+    this.#tenures.set(term, tenure);
+  }
+}
