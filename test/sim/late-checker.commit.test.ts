@@ -199,6 +199,18 @@ describe('LateChecker', () => {
     expect(() => send(times, other).reply(2_000)).toThrow('nothing has overtaken');
   });
 
+  test('dates a write by its run, although a stuck disk delays its entry', () => {
+    const runAt = (ranMs: number) => () => {
+      const { send, leader, observe } = start();
+      const write = send({ sentMs: 0, hungUpMs: 500 }, { kind: 'setnx' });
+      leader.keyspace.effects = ['change', 'mark'];
+      observe(ranMs);
+      write.run(4_000);
+    };
+    expect(runAt(1)).not.toThrow();
+    expect(runAt(1_000)).toThrow('gets no free lock');
+  });
+
   test('only a flush may be partly late, and only after the same delay', () => {
     const reply = error('UNCERTAIN the command was late in some partitions');
     const calm = { waitedMs: 0, hasInstalledSnapshot: false, isStopping: false, spansLogs: false };

@@ -189,15 +189,16 @@ export class LateChecker {
   }
 
   committed(effects: readonly AppliedEffect[], entry: LateEntry, partition: PartitionCounts): void {
+    const runMicros = this.#replicas.findRunMicros(entry);
     this.#entry = { lastPosition: this.#runCount };
-    for (const effect of effects) {
+    for (const [at, effect] of effects.entries()) {
       if (effect.kind === 'delete') this.#leases.delete(effect.key);
       if (effect.kind !== 'put' || !effect.lease.key.startsWith(lateTag)) continue;
       const { key, value } = effect.lease;
       this.#partition = partition;
       if (!this.#leases.has(key)) this.#createdIndexes.set(key, entry.index);
       this.#leases.set(key, effect.lease);
-      const ranAtMicros = entry.appendedAtMicros;
+      const ranAtMicros = runMicros[at] ?? entry.appendedAtMicros;
       if (key === counterKey) {
         this.#ran(Number(value) - this.#count, ranAtMicros, entry);
         this.#count = Number(value);

@@ -27,13 +27,16 @@ interface Seen {
 
 /**
  * Follows the replicas of the partition with the late writes: how much of the log each has applied,
- * and which of them lead.
+ * which of them lead, and when a leader runs a command.
  */
 export class LateReplicas {
   readonly #seen = new WeakMap<LateReplica, Seen>();
   readonly #byNode = new Map<number, Seen>();
   /** By term. */
   readonly #tenures = new Map<number, Tenure>();
+  /** When each effect of an open turn appeared, by the turn's effects, and by its future entry. */
+  readonly #turns = new WeakMap<object, number[]>();
+  readonly #entries = new Map<string, readonly number[]>();
 
   /** Called after every event. */
   observe(nodeId: number, replica: LateReplica, nowMicros: number): void {
@@ -60,10 +63,26 @@ export class LateReplicas {
     return [...this.#tenures.values()].filter(({ untilMicros }) => untilMicros >= sinceMicros);
   }
 
+  /**
+   * Returns when the leader made the effects of an entry, without those of the event that proposed
+   * it. While the disk hangs, the turn stays open, and an entry follows its commands by seconds.
+   */
+  findRunMicros(entry: { readonly term: number; readonly index: number }): readonly number[] {
+    return this.#entries.get(`${entry.term} ${entry.index}`) ?? [];
+  }
+
   #observeLeader(replica: LateReplica, { unknownIndex }: Seen, nowMicros: number): void {
-    const { servingTerm: term } = replica;
+    const { servingTerm: term, raft } = replica;
     const tenure = this.#tenures.get(term) ?? { term, unknownIndex, untilMicros: 0 };
     tenure.untilMicros = nowMicros;
     this.#tenures.set(term, tenure);
+    const { effects } = replica.keyspace;
+    const name = `${term} ${raft.lastIndex + 1}`;
+    // A turn that was discarded never becomes this entry.
+    if (effects.length === 0) return void this.#entries.delete(name);
+    const times = this.#turns.get(effects) ?? [];
+    while (times.length < effects.length) times.push(nowMicros);
+    this.#turns.set(effects, times);
+    this.#entries.set(name, times);
   }
 }
