@@ -211,6 +211,19 @@ describe('LateChecker', () => {
     expect(runAt(1_000)).toThrow('gets no free lock');
   });
 
+  test('a client that waits may overwrite what its node saw in the first second', () => {
+    const runAfter = (rivalMs: number, times: Omit<Times, 'sentMs'>) => () => {
+      const { send } = start();
+      const old = send({ sentMs: 0, ...times });
+      send({ sentMs: rivalMs }).run(rivalMs + 1);
+      old.run(7_000);
+    };
+    expect(runAfter(600, { pauseMs: [700, 7_000] })).not.toThrow();
+    expect(runAfter(600, { pauseMs: [500, 7_000] })).toThrow(overwrites);
+    expect(runAfter(600, { pauseMs: [700, 7_000], hungUpMs: 5_000 })).toThrow(overwrites);
+    expect(runAfter(1_300, { pauseMs: [1_500, 7_000] })).toThrow(overwrites);
+  });
+
   test('only a flush may be partly late, and only after the same delay', () => {
     const reply = error('UNCERTAIN the command was late in some partitions');
     const calm = { waitedMs: 0, hasInstalledSnapshot: false, isStopping: false, spansLogs: false };

@@ -3,6 +3,7 @@ import { timing } from '../../src/base/timing.ts';
 import type { AppliedEffect } from '../../src/keyspace/effect.ts';
 import type { Lease } from '../../src/keyspace/lease.ts';
 import { partitionOfSlot, slotOf } from '../../src/keyspace/slot.ts';
+import { patienceMs } from '../../src/policies/late/delay.ts';
 import type { Reply } from '../../src/resp/reply.ts';
 import type { OpaquePacket } from '../../src/transport/packet.ts';
 import { isPartlyLateFlush } from './certainty.ts';
@@ -74,6 +75,7 @@ interface Run {
   readonly position: number;
   readonly index: number;
   readonly atMicros: number;
+  readonly committedAtMicros: number;
   /** The term of the leader that ran it. A later leader may have committed it. */
   readonly term: number;
   /** The key's token after the write; undefined if the write has removed the key. */
@@ -82,6 +84,8 @@ interface Run {
   readonly holdCount: number;
   /** If the start of a pipeline has run in time, the rest is delayed from this position. */
   readonly sincePosition: number;
+  /** The writes that were committed before this time may count as older than its delay. */
+  readonly sinceMicros: number;
   /** Set if the write was certainly late. Near the bounds, only `mayBeLate` is set. */
   readonly lateness: Lateness | undefined;
   readonly mayBeLate: boolean;
@@ -274,10 +278,12 @@ export class LateChecker {
       position: this.#runCount,
       index,
       atMicros,
+      committedAtMicros: this.#options.nowMicros(),
       term,
       token: lease?.token,
       holdCount: holdCountOf(lease, field),
       sincePosition: this.#inTime.get(sent.connection)?.lastPosition ?? 0,
+      sinceMicros: this.#findPatienceEnd(sent, lateness, atMicros),
       lateness,
       mayBeLate: hasHungUp || this.#mayBeOverdue(journey, atMicros),
       hasHungUp,
@@ -398,6 +404,22 @@ export class LateChecker {
     return Math.min(this.#findDelayStart(journey), this.#findDelayStart(unread));
   }
 
+  /**
+   * Returns until when a node may take the writes that it sees for older than a request's delay:
+   * for two ticks, and for `patienceMs` more while the client waits. It sees none during a pause.
+   */
+  #findPatienceEnd(sent: Sent, lateness: Lateness | undefined, ranAtMicros: number): number {
+    const { tickMs, drift } = this.#options.profile;
+    const { arrivesAtMicros, pauses } = sent.journey;
+    const graceMs = tickMs + 2 * timing.tickMs + (lateness === 'hang-up' ? 0 : patienceMs);
+    const endMicros = Math.min(
+      arrivesAtMicros + (1_000 * graceMs) / (1 - drift),
+      sent.passes[0]?.sentAtMicros ?? ranAtMicros,
+    );
+    const pause = pauses.find(({ untilMicros }) => untilMicros > endMicros);
+    return Math.min(endMicros, pause?.fromMicros ?? endMicros);
+  }
+
   /** Returns why a write is late, if the nodes could know that before it ran. */
   #findLateness({ journey, passes }: Sent, ranAtMicros: number): Lateness | undefined {
     const { profile } = this.#options;
@@ -465,9 +487,9 @@ function compare(write: LateWrite, history: readonly Run[], knownIndex: number) 
   return { newer, hasOldHold, leavesLock: hasOldHold || (write.kind === 'del' && keepsToken) };
 }
 
-function isNewer({ sent, position }: Run, late: Run): boolean {
+function isNewer({ sent, position, committedAtMicros }: Run, late: Run): boolean {
   const isSentLater = sent.journey.sentAtMicros > late.sent.journey.arrivesAtMicros;
-  return position > late.sincePosition && isSentLater;
+  return position > late.sincePosition && isSentLater && committedAtMicros > late.sinceMicros;
 }
 
 /** Returns the entries whose holds a thread still has, as the leader of this term must know. */
