@@ -189,6 +189,15 @@ describe('TrustBook', () => {
     expect(() => trust.done(acquire('z', true), 1)).toThrow('two clients never trust');
   });
 
+  test('expects a committed ephemeral lock to survive a power failure', () => {
+    const history = new History();
+    const trust = new TrustBook(history.scheduler, history.book);
+    trust.done(acquire('x', true), 0);
+    history.commit(1, put('x', 1, 1));
+    trust.powerLost();
+    expect(() => trust.done(acquire('y'), 1_000)).toThrow('two clients never trust');
+  });
+
   test('detects a grant after a rejection', () => {
     const trust = new TrustBook(new Scheduler());
     trust.refused('x');

@@ -186,6 +186,19 @@ describe('the pipeline checker', () => {
     expect(() => history.finish()).not.toThrow();
   });
 
+  test('rejects a wrong ephemeral reply although a power failure follows its commit', () => {
+    const history = new History('ephemeral-lock').answer(1, integer(8)).put('lock', '1');
+    history.checker.powerLost();
+    expect(() => history.finish()).toThrow('a command gets its real reply');
+  });
+
+  test('rejects an ephemeral grant that was lost before the power failure', () => {
+    const history = new History('ephemeral-lock').answer(1, integer(7));
+    history.checker.sent(2, { id: history.checker.nextId(), kind: 'incr' });
+    history.put('count', '2').checker.powerLost();
+    expect(() => history.finish()).toThrow(ran);
+  });
+
   test('lets a node that has installed a snapshot repeat an acquisition, but only in order', () => {
     const history = new History('lock', 'incr');
     history.checker.read(1, () => ({ ...calm, hasInstalledSnapshot: true }));

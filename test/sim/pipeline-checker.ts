@@ -22,7 +22,10 @@ interface Sent {
   /** The steps of its connection, oldest first, including this one. */
   readonly connection: readonly Sent[];
   readonly sentAt: number;
-  readonly powerLossCount: number;
+  /** The highest id when this step was answered. Steps with higher ids follow it in the log. */
+  lastIdAtReply: number;
+  /** Whether a machine lost power before the entry behind its ephemeral reply was committed. */
+  mayBeUndone: boolean;
   /** Undefined until a node has read the step. */
   findCircumstances?: () => Circumstances;
   /** The position after its effect. */
@@ -45,7 +48,8 @@ export class PipelineChecker {
   readonly #undelivered = new Map<string, number>();
   /** Ephemeral replies can precede the commit, so they are checked at the end. */
   readonly #early: { readonly sent: Sent; readonly reply: Plain }[] = [];
-  #powerLossCount = 0;
+  /** The highest id of a committed step. */
+  #lastRunId = 0;
   #lastId = 0;
   checkedCount = 0;
 
@@ -61,7 +65,8 @@ export class PipelineChecker {
       step,
       connection,
       sentAt: this.#position,
-      powerLossCount: this.#powerLossCount,
+      lastIdAtReply: Number.POSITIVE_INFINITY,
+      mayBeUndone: false,
       ranAt: undefined,
       answer: undefined,
     };
@@ -75,9 +80,14 @@ export class PipelineChecker {
     sent.findCircumstances = findCircumstances;
   }
 
-  /** Records that a machine has lost power, which can undo ephemeral steps. */
+  /** Records that a machine has lost power, which can undo uncommitted ephemeral steps. */
   powerLost(): void {
-    this.#powerLossCount += 1;
+    for (const sent of this.#sent.values()) {
+      const hasRun = sent.ranAt !== undefined && !mayRepeat(sent);
+      // A refusal has no effect, but may have read the uncommitted change of another step.
+      const isCommitted = hasRun || this.#lastRunId > sent.lastIdAtReply;
+      if (!isCommitted) sent.mayBeUndone = true;
+    }
   }
 
   committed(effect: AppliedEffect): void {
@@ -97,6 +107,7 @@ export class PipelineChecker {
   answered(id: number, reply: Reply): void {
     const sent = this.#get(id);
     freeze(sent);
+    sent.lastIdAtReply = this.#lastId;
     if (reply.kind === 'error') return this.#failed(sent, reply.text);
     this.checkedCount += 1;
     if (sent.step.isEphemeral === true) this.#early.push({ sent, reply: plainOf(reply) });
@@ -106,7 +117,7 @@ export class PipelineChecker {
   /** Runs the checks that need the whole log. */
   finish(): void {
     for (const { sent, reply } of this.#early) {
-      if (sent.powerLossCount === this.#powerLossCount) this.#checkReply(sent, reply);
+      if (!sent.mayBeUndone) this.#checkReply(sent, reply);
     }
     // Only a removal that was sent earlier and never answered can explain a missing element.
     const open = [...this.#sent.values()].filter((sent) => isPop(sent) && !sent.answer);
@@ -171,6 +182,7 @@ export class PipelineChecker {
     const sent = this.#get(id);
     check(sent.ranAt === undefined || mayRepeat(sent), 'no command runs twice', () => nameOf(sent));
     sent.ranAt = this.#position;
+    this.#lastRunId = Math.max(this.#lastRunId, id);
     checkUnrefused(sent);
     const overtaker = laterThan(sent).find(
       ({ ranAt, answer }) => ranAt !== undefined || answer === 'no-effect',

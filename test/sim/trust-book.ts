@@ -1,17 +1,24 @@
+import { findHold } from '../../src/keyspace/holders.ts';
+import type { LeaseBook } from './lease-book.ts';
 import type { Operation } from './operation.ts';
 import type { Scheduler } from './scheduler.ts';
-import { check } from './violation.ts';
+import { check, couldFail } from './violation.ts';
 
 /** Clients trust a lease for 90 % of its duration, counted from the request (design/time.md). */
 const trustedFraction = 0.9;
 /** Log time is in whole milliseconds, and each new leader rounds once more. */
 const roundingMs = 5;
 
+const keepsLock = 'no owner loses a lock that it trusts';
+const staysRejected = 'a rejected acquisition is never granted';
+
 interface Trust {
   /** The real time until which the owner trusts its lock. */
   readonly untilMicros: number;
-  /** The same, if a power failure has undone all ephemeral changes. */
+  /** The same, if a power failure has undone the change of its last request. */
   readonly durableUntilMicros: number;
+  /** When the owner sent that request. */
+  readonly sentAtMicros: number;
   readonly ownerCountMax: number;
 }
 
@@ -22,12 +29,15 @@ interface Trust {
  */
 export class TrustBook {
   readonly #scheduler: Scheduler;
+  readonly #book: LeaseBook | undefined;
   /** For each key, its owners. */
   readonly #byKey = new Map<string, Map<string, Trust>>();
   readonly #refused = new Set<string>();
   #powerLostAtMicros = -1;
 
-  constructor(scheduler: Scheduler) {
+  /** @param book shows which ephemeral changes are committed; without it, none is */
+  constructor(scheduler: Scheduler, book?: LeaseBook) {
+    this.#book = book;
     this.#scheduler = scheduler;
   }
 
@@ -50,12 +60,17 @@ export class TrustBook {
     }
   }
 
-  /** Records that a machine has lost power, which can undo ephemeral changes. */
+  /** Records that a machine has lost power, which can undo uncommitted ephemeral changes. */
   powerLost(): void {
     this.#powerLostAtMicros = this.#scheduler.nowMicros;
-    for (const owners of this.#byKey.values()) {
+    for (const [key, owners] of this.#byKey) {
       for (const [owner, trust] of owners) {
-        owners.set(owner, { ...trust, untilMicros: trust.durableUntilMicros });
+        const committedMicros = Math.min(
+          trust.untilMicros,
+          this.#findExpiry({ key, owner }, trust),
+        );
+        const untilMicros = Math.max(trust.durableUntilMicros, committedMicros);
+        owners.set(owner, { ...trust, untilMicros, durableUntilMicros: untilMicros });
       }
     }
   }
@@ -72,13 +87,14 @@ export class TrustBook {
     const { nowMicros } = this.#scheduler;
     const untilMicros = untilOf(ttlMs, sentAtMicros);
     if (untilMicros <= nowMicros) return;
+    if (operation.kind === 'extend') couldFail(keepsLock);
     const owners = this.#byKey.get(key) ?? new Map<string, Trust>();
     this.#byKey.set(key, owners);
     for (const [other, trust] of owners) if (trust.untilMicros <= nowMicros) owners.delete(other);
     const durableUntilMicros = isEphemeral
       ? (owners.get(owner)?.durableUntilMicros ?? 0)
       : untilMicros;
-    owners.set(owner, { untilMicros, durableUntilMicros, ownerCountMax });
+    owners.set(owner, { untilMicros, durableUntilMicros, sentAtMicros, ownerCountMax });
     const countMax = Math.min(...Array.from(owners.values(), (trust) => trust.ownerCountMax));
     const invariant =
       countMax === 1
@@ -94,7 +110,7 @@ export class TrustBook {
   lost({ key, owner }: { readonly key: string; readonly owner: string }): void {
     const { nowMicros } = this.#scheduler;
     const untilMicros = this.#byKey.get(key)?.get(owner)?.untilMicros ?? 0;
-    check(untilMicros <= nowMicros, 'no owner loses a lock that it trusts', () => {
+    check(untilMicros <= nowMicros, keepsLock, () => {
       return `${owner} has lost ${key} at ${nowMicros}, not after ${untilMicros}`;
     });
   }
@@ -102,11 +118,24 @@ export class TrustBook {
   /** Records that an acquisition was rejected. */
   refused(owner: string): void {
     this.#refused.add(owner);
+    couldFail(staysRejected);
   }
 
   /** Records a committed grant. */
   granted(owner: string): void {
-    check(!this.#refused.has(owner), 'a rejected acquisition is never granted', () => owner);
+    if (this.#refused.has(owner)) check(false, staysRejected, () => owner);
+  }
+
+  /** Returns the earliest expiry of the lease if the owner's request is committed, and else 0. */
+  #findExpiry({ key, owner }: { key: string; owner: string }, { sentAtMicros }: Trust): number {
+    const book = this.#book;
+    if (book === undefined) return 0;
+    const version = book.versionsOf({ db: 0, key }).findLast(({ lease, appendedAtMicros }) => {
+      return appendedAtMicros > sentAtMicros && lease && findHold(lease, owner);
+    });
+    const hold = version?.lease && findHold(version.lease, owner);
+    if (version === undefined || hold === undefined) return 0;
+    return untilOf(hold.expiresAtMs - version.timeMs, version.appendedAtMicros);
   }
 }
 

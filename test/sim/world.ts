@@ -165,7 +165,7 @@ export class World {
       profile.hasClockTokens ? tokens : undefined,
     );
     this.replies = new ReplyChecker(this.book);
-    this.#trust = new TrustBook(scheduler);
+    this.#trust = new TrustBook(scheduler, this.book);
     this.transactions = new TransactionChecker(this.book);
     this.collections = new CollectionChecker(this.book);
     this.ephemeral = new EphemeralChecker();
