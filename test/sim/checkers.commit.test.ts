@@ -330,13 +330,18 @@ describe('QueueChecker', () => {
   const work = { kind: 'command', caller: NOT_REPORTED, db: 0 } as const;
 
   /** Writes the grant of the lock `a` to `owner` while these requests wait for it, in order. */
-  function grant(owner: string, requestId: string, ...ids: readonly string[]): void {
+  function grant(owner: string, requestId: string, ids: readonly string[], term = 1): void {
     const checker = new QueueChecker(bookOf());
     const waiting = ids.map((id, sequence) => ({
       work: { ...work, requestId: id, args: ['KLOCK', 'a', id] },
       ticket: { term: 1, sequence, sinceMs: 0 },
     }));
     checker.observe('node 1', { waiting, nowMs: 1 });
+    // While the disk is busy, a request leaves the queue before its grant is written.
+    checker.observe('node 1', {
+      waiting: waiting.filter((_, at) => ids[at] !== requestId),
+      nowMs: 2,
+    });
     const token = tokenOf(2);
     const times = { expiresAtMs: NEVER, serverExpiresAtMs: NEVER };
     const fields = {
@@ -351,7 +356,7 @@ describe('QueueChecker', () => {
     const payload = encodeEffects([{ kind: 'put', lease, minted: true }]);
     const entry = {
       index: indexOf(1),
-      term: termOf(1),
+      term: termOf(term),
       timeMs: 0,
       kind: 'effects',
       payload,
@@ -364,14 +369,19 @@ describe('QueueChecker', () => {
   }
 
   test('accepts a grant to the first client in the queue', () => {
-    expect(() => grant('first', 'w1', 'w1', 'w2')).not.toThrow();
+    expect(() => grant('first', 'w1', ['w1', 'w2'])).not.toThrow();
+  });
+
+  test('accepts a grant to an unknown waiter just after a failover', () => {
+    expect(() => grant('first', 'w0', ['w1', 'w2'], 2)).not.toThrow();
   });
 
   test.each([
     ['a client that overtakes another one', 'w2'],
     ['a newcomer that overtakes the queue', ''],
+    ['a newcomer with WAIT that overtakes the queue', 'w3'],
   ])('detects %s', (_, requestId) => {
-    expect(() => grant('second', requestId, 'w1', 'w2')).toThrow('in the order of the queue');
+    expect(() => grant('second', requestId, ['w1', 'w2'])).toThrow('in the order of the queue');
   });
 
   test('detects a lock of a client that has stopped waiting', () => {

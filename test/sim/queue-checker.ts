@@ -1,3 +1,4 @@
+import { limits } from '../../src/base/limits.ts';
 import type { Ticket } from '../../src/commands/connection/work.ts';
 import type { WaitingRequest } from '../../src/execution/wait-queue.ts';
 import type { EditEffect } from '../../src/keyspace/collections/edit.ts';
@@ -28,6 +29,10 @@ export class QueueChecker {
   readonly #book: LeaseBook;
   /** By node and partition, then by request id. */
   readonly #queues = new Map<string, Map<string, Queued>>();
+  /** By request id: the last ticket that any leader's queue has shown. */
+  readonly #tickets = new Map<string, Ticket>();
+  /** By node and partition: the term of its last entry, and the log time at which that began. */
+  readonly #terms = new Map<string, { readonly term: number; readonly sinceMs: number }>();
   /** The last owners of each lock in the log of a node. */
   readonly #owners = new Map<string, readonly string[]>();
   /** The number of locks that clients have waited for and got. A run without any proves nothing. */
@@ -47,6 +52,7 @@ export class QueueChecker {
       const { requestId, args } = work;
       const sinceMs = known?.get(requestId)?.sinceMs ?? nowMs;
       queue.set(requestId, { key: args[1] ?? '', ticket, sinceMs });
+      this.#tickets.set(requestId, ticket);
     }
     this.#queues.set(name, queue);
   }
@@ -55,7 +61,8 @@ export class QueueChecker {
   written(name: string, entries: readonly Entry[], waiting: readonly Waiting[]): void {
     const known = this.#queues.get(name) ?? new Map<string, Queued>();
     const ids = new Set(waiting.map(({ work }) => work.requestId));
-    for (const { kind, payload } of entries) {
+    for (const { kind, payload, term, timeMs } of entries) {
+      if (this.#terms.get(name)?.term !== term) this.#terms.set(name, { term, sinceMs: timeMs });
       // Those who already share a lock must be known before anybody waits for it.
       if (kind !== 'effects' || (known.size === 0 && !payload.includes('shared'))) continue;
       for (const effect of decodeEffects(payload)) {
@@ -64,22 +71,32 @@ export class QueueChecker {
         const holds = effect.kind === 'put' ? this.#newHolds(name, effect.lease) : joinsOf(effect);
         for (const hold of holds) {
           const requestId = requestIdOf(hold);
-          const served = known.get(requestId);
-          if (served !== undefined) this.servedCount += 1;
-          // The request waited at an earlier leader, or left the queue while the disk was busy. So
-          // its ticket is unknown. In these runs, every request with SESSION waits too.
-          if (served === undefined && /^[ws]/.test(requestId)) continue;
+          if (known.has(requestId)) this.servedCount += 1;
+          // The request may have waited at an earlier leader, or have left the queue while the disk
+          // was busy. Without a ticket, it is a newcomer.
+          const ticket = this.#tickets.get(requestId);
           const grantedMs = holderOf(hold)?.sinceMs ?? 0;
+          if (ticket === undefined && this.#mayHaveTicket(name, requestId, grantedMs)) continue;
           for (const [id, other] of known) {
             const waitsStill = ids.has(id) && other.key === key && other.sinceMs < grantedMs;
-            const isNext = served !== undefined && isBefore(served.ticket, other.ticket);
-            check(!waitsStill || isNext, 'locks are granted in the order of the queue', () => {
+            if (!waitsStill) continue;
+            const isNext = ticket !== undefined && isBefore(ticket, other.ticket);
+            check(isNext, 'locks are granted in the order of the queue', () => {
               return `${hold.owner} gets ${key} at ${grantedMs}, but ${id} has waited longer`;
             });
           }
         }
       }
     }
+  }
+
+  /**
+   * A leader can queue a request and step down in one turn, so that no queue ever shows the ticket.
+   * The request then reaches the next leader soon. Every request with SESSION waits in these runs.
+   */
+  #mayHaveTicket(name: string, requestId: string, grantedMs: number): boolean {
+    const { term = 0, sinceMs = 0 } = this.#terms.get(name) ?? {};
+    return /^[ws]/.test(requestId) && term > 1 && grantedMs - sinceMs < limits.leaderWaitMs;
   }
 
   #newHolds(name: string, lease: Lease): ReturnType<typeof holdersOf> {
