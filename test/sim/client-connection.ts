@@ -5,7 +5,7 @@ import type { OnRead } from './certainty.ts';
 import type { Scheduled, Scheduler } from './scheduler.ts';
 import type { ClientPort } from './sim-client.ts';
 import type { OnReply, SentRequest, SimSocket } from './sim-socket.ts';
-import { Violation } from './violation.ts';
+import { check, couldFail } from './violation.ts';
 
 export interface ConnectionOptions {
   readonly id: number;
@@ -17,8 +17,9 @@ export interface ConnectionOptions {
   readonly usesRedlockPort?: boolean;
 }
 
-/** The time after which a client abandons a request. */
+/** A node answers within this time, not counting its pauses, however slow its disk is. */
 const patienceMicros = 20_000_000;
+const noHang = 'no request hangs';
 const connectionsPerClientMax = 1_000_000;
 
 /** The events of a client's connection. */
@@ -42,6 +43,7 @@ export class ClientConnection {
   #nodeId: number | undefined;
   #count = 1;
   #repliedAtMicros = 0;
+  #hasAsked = false;
 
   constructor(options: ConnectionOptions, events: ConnectionEvents) {
     this.#options = options;
@@ -86,15 +88,19 @@ export class ClientConnection {
     const nodeId = this.#nodeId;
     const socket = this.#socket;
     if (nodeId === undefined || socket === undefined) return undefined;
-    const watch = (sinceMicros: number): void => {
-      timer = scheduler.after(sinceMicros + patienceMicros - scheduler.nowMicros, () => {
+    // A run that ends earlier can't show a request that hangs.
+    if (!this.#hasAsked) scheduler.after(patienceMicros, () => couldFail(noHang));
+    this.#hasAsked = true;
+    const watch = (sinceMicros: number, pausedMicros = 0): void => {
+      const dueMicros = sinceMicros + patienceMicros + pausedMicros;
+      timer = scheduler.after(dueMicros - scheduler.nowMicros, () => {
         if (socket !== this.#socket) return;
         // A request may wait for the earlier ones of its pipeline.
         if (this.#repliedAtMicros > sinceMicros) return watch(this.#repliedAtMicros);
-        if (port.wasHealthySince(nodeId, sinceMicros)) {
-          throw new Violation('no request hangs', `${args.join(' ')} at node ${nodeId}`);
-        }
-        this.#lose(false);
+        const micros = port.findPausedMicros(nodeId, sinceMicros);
+        if (micros === undefined) return watch(scheduler.nowMicros);
+        check(micros > pausedMicros, noHang, () => `${args.join(' ')} at node ${nodeId}`);
+        watch(sinceMicros, micros);
       });
     };
     let timer: Scheduled | undefined;

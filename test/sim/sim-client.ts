@@ -35,6 +35,11 @@ export interface ClientPort {
   ): SimSocket;
   /** Returns whether the node has run without faults since `sinceMicros`. */
   wasHealthySince(nodeId: number, sinceMicros: number): boolean;
+  /**
+   * Returns how long the node has been paused since `sinceMicros`. Returns undefined while it is
+   * paused, or its disk hangs: a leader whose next entry is full starts no command until it writes.
+   */
+  findPausedMicros(nodeId: number, sinceMicros: number): number | undefined;
   /** Returns whether all nodes and the network have been free of faults since `sinceMicros`. */
   wasFlawlessSince(sinceMicros: number): boolean;
   /** Reports that a client has disconnected while it waited for a lock. */

@@ -481,9 +481,18 @@ export class World {
         if (unwell || !process.alive) return false;
         return Math.max(disturbedAtMicros, process.resumedAtMicros) < sinceMicros;
       },
+      findPausedMicros: (nodeId, sinceMicros) => this.#findPausedMicros(nodeId, sinceMicros),
       wasFlawlessSince: (sinceMicros) => this.#wasFlawlessSince(sinceMicros),
       leftQueue: (key, owner, request) => this.#checkLeft(key, owner, request),
     };
+  }
+
+  #findPausedMicros(nodeId: number, sinceMicros: number): number | undefined {
+    const { disk, process } = this.#node(nodeId);
+    if (disk.stuck || process?.paused !== false) return undefined;
+    return process.pauses.reduce((sum, { fromMicros, untilMicros }) => {
+      return sum + Math.max(0, untilMicros - Math.max(fromMicros, sinceMicros));
+    }, 0);
   }
 
   /** Notes faults that may be over by the time that `#wasFlawlessSince` is asked. */
