@@ -62,6 +62,9 @@ const transitMicrosMin = 10_000;
 
 const noBlameForFailover = 'a request that a failover has delayed is no finding';
 const noBlameForNode = 'a request that a node has delayed is no finding';
+const agreesOnDatabases = 'the clients of one lock agree on its databases';
+const isStuckForLong = 'a stuck lock has been held for long';
+const acceptsLists = 'Redlock lists that get votes cause no finding';
 
 /** The commands that can act on a lease without naming its owner. */
 const blindCommands = new Set(['DEL', 'UNLINK', 'PEXPIRE', 'GET']);
@@ -91,6 +94,8 @@ export class FindingChecker {
     let isPipelined = false;
     return (request) => {
       const [name] = request.args;
+      const isCopy = previous?.args[0] === 'SELECT' && request.args.includes('NX');
+      if (isCopy) couldFail(agreesOnDatabases);
       if (previous !== undefined && !/^(CLIENT|SELECT)$/.test(previous.args[0] ?? '')) {
         isPipelined ||= previous.settledAtMicros > request.sentAtMicros;
         if (!isPipelined) this.#noteDelay(previous);
@@ -139,20 +144,22 @@ export class FindingChecker {
       case 'close-call':
         return check(hasCloseCall(all, place.entry), 'a close call was close', describe);
       case 'mixed-databases':
-        return check(false, 'the clients of one lock agree on its databases', describe);
+        return check(false, agreesOnDatabases, describe);
       case 'stuck-lock': {
         const isHeld = recent.some(({ lease }) => lease !== undefined);
         const isOld = finding.lateMs >= limits.stuckMsMin;
-        return check(isHeld && isOld, 'a stuck lock has been held for long', describe);
+        return check(isHeld && isOld, isStuckForLong, describe);
       }
       case 'no-expiry': {
+        // This lock keeps a client out, so a hasty doctor would call it stuck.
+        couldFail(isStuckForLong);
         const isEndless = recent.some(({ lease }) => lease?.expiresAtMs === NEVER);
         return check(isEndless, 'a lock without an expiry has none', describe);
       }
       case 'redlock-without-quorum': {
         const isTrue =
           finding.message.includes('through one node') && this.#wasRepeated(finding, recent);
-        return check(isTrue, 'Redlock lists that get votes cause no finding', describe);
+        return check(isTrue, acceptsLists, describe);
       }
       case 'outvoted-release': {
         const isHeld = recent.some(({ lease }) => lease !== undefined);
@@ -171,6 +178,7 @@ export class FindingChecker {
   #add(command: Command): void {
     const key = findKey(command);
     if (key === undefined) return;
+    if (isAcquisition(command) && redlockKeys.some((each) => each === key)) couldFail(acceptsLists);
     const known = this.#commands.get(key);
     if (known === undefined) this.#commands.set(key, [command]);
     else known.push(command);

@@ -15,6 +15,7 @@ import { type Finding, isSerious } from '../../src/policies/doctor/finding.ts';
 import { decodeNote, type Note } from '../../src/policies/doctor/note.ts';
 import type { Entry } from '../../src/raft/types.ts';
 import type { Reply } from '../../src/resp/reply.ts';
+import type { Invariant } from './invariants.ts';
 import type { LeaseBook } from './lease-book.ts';
 import {
   isCarelessKey,
@@ -114,6 +115,11 @@ const surplusPerIncrement = 6;
 const commitMsMax = 500;
 
 const noSeriousFinding = 'correct programs cause no serious finding';
+const fitsNoHandovers = 'the guard suspects nobody on keys that are handed over';
+const survivesHandover = 'one handover leaves the guard on';
+const allowsReplacement = "the guard never refuses the holder's SET XX";
+const allowsHolder = 'the guard lets a holder use its lease';
+const allowsExtension = 'the guard never blocks a longer expiry';
 
 /**
  * Follows the leases of `WorkerClient` in the committed log and in its replies, and reads none of
@@ -234,13 +240,14 @@ export class GuardChecker {
     const isGuardable = this.#options.isGuarded && current.lease.expiresAtMs !== NEVER;
     check(isGuardable, 'the guard keeps only guarded leases that expire', describe);
     // The late releases of careless workers can follow each other for any length of time.
-    const isRegular = pattern.surplus >= regularSurplus && !isCarelessKey(key);
-    check(!isRegular, 'the guard suspects nobody on keys that are handed over', describe);
+    if (!isCarelessKey(key)) check(pattern.surplus < regularSurplus, fitsNoHandovers, describe);
     current.isProtected = true;
     // A refused SET counts once the lease has expired.
     pattern[current.client === clientOf(client) ? 'poolCount' : 'handoverCount'] += 1;
     for (const hold of holds) {
-      if (hold.lapse !== undefined && hold.client === clientOf(client)) hold.met ??= current;
+      if (hold.lapse === undefined || hold.client !== clientOf(client)) continue;
+      if (hold.met === undefined) couldFail(protectionOf(hold.lapse, entry));
+      hold.met ??= current;
     }
   }
 
@@ -250,7 +257,7 @@ export class GuardChecker {
     const describe = (): string => `${message} (entry ${entry.index})`;
     lock.pattern.isMisfit ||= kind === 'guard-does-not-fit';
     if (kind === 'guard-does-not-fit' && !isCounterKey(key)) {
-      check(lock.pattern.handoverCount > 1, 'one handover leaves the guard on', describe);
+      check(lock.pattern.handoverCount > 1, survivesHandover, describe);
     }
     if (!isSerious(finding)) return;
     if (!isCarelessKey(key)) check(concernsDelay(lock, finding, token), noSeriousFinding, describe);
@@ -311,6 +318,7 @@ export class GuardChecker {
     }
     hold.isShortened ||= isShorter && after !== undefined && after.expiresAtMs !== NEVER;
     const isHandover = sender.client !== hold.client;
+    if (this.#options.isGuarded) countAllowedChange({ job, hold, after, isHandover }, pattern);
     if (after === undefined) {
       pattern.handoverCount += Number(isHandover);
       pattern.poolCount += Number(!isHandover && sender.address !== hold.address);
@@ -340,11 +348,7 @@ export class GuardChecker {
       pattern.poolCount < 2;
     const isPromised =
       change === 'replace' ? !isOwnClient : lapse !== undefined && (!isOwnClient || isDistinct);
-    const invariant =
-      lapse === undefined || lapse.entry.term === entry.term
-        ? 'the guard protects a lease from late holders'
-        : 'every leader protects a lease from late holders';
-    check(!isPromised || pattern.isMisfit, invariant, describe);
+    if (isPromised && !pattern.isMisfit) check(false, protectionOf(lapse, entry), describe);
     this.unguardedCount += 1;
   }
 
@@ -378,7 +382,7 @@ export class GuardChecker {
     const met = holds.filter(({ lease }) => leases.some(({ token }) => token === lease.token));
     if (args.includes('XX') && isError) {
       const isOwn = met.every((hold) => hold.client === client);
-      return check(!isOwn, "the guard never refuses the holder's SET XX", describe);
+      return check(!isOwn, allowsReplacement, describe);
     }
     const lapse = job.hold?.lapse;
     if (args[0] === 'EVAL' && lapse?.isExpiry && !job.hold?.isCut && !abortsDryRuns) {
@@ -390,13 +394,13 @@ export class GuardChecker {
     if (leases.length < versions.length) return;
     const isOwn = (hold: Hold): boolean =>
       args[0] === 'EVAL' ? hold.job === job : hold.address === address;
-    check(!met.every(isOwn), 'the guard lets a holder use its lease', describe);
+    check(!met.every(isOwn), allowsHolder, describe);
     if (args[0] === 'EVAL') return;
     if (!isRelease(args)) {
       // The request ran after the first of these states was committed.
       const untilMs = (versions[0]?.timeMs ?? 0) + Number(args.at(-1));
       const isLonger = leases.every(({ expiresAtMs }) => expiresAtMs <= untilMs);
-      check(!isLonger, 'the guard never blocks a longer expiry', describe);
+      check(!isLonger, allowsExtension, describe);
     }
     const [hold, other] = met;
     if (hold !== undefined && other === undefined) this.#checkProlonged(hold, request);
@@ -444,7 +448,8 @@ export class GuardChecker {
     const delayMs = graceMs + timing.expiryDelayMsMax + 2 * tickMs;
     const leftMs = (lease.serverExpiresAtMs - timeMs + delayMs) / (2 - book.rateMax);
     scheduler.after(Math.ceil(1_000 * (leftMs + commitMsMax)), () => {
-      const isKept = lock.current?.lease === lease && wasFlawlessSince(sinceMicros);
+      if (!wasFlawlessSince(sinceMicros)) return;
+      const isKept = lock.current?.lease === lease;
       check(!isKept, 'no lease outlives its deadline', () => `${lease.key} of ${lease.value}`);
     });
   }
@@ -468,6 +473,26 @@ interface Intrusion {
   readonly hold: Hold;
   readonly change: 'release' | 'replace';
   readonly entry: Entry;
+}
+
+function protectionOf(lapse: Hold['lapse'], { term }: Entry): Invariant {
+  return lapse === undefined || lapse.entry.term === term
+    ? 'the guard protects a lease from late holders'
+    : 'every leader protects a lease from late holders';
+}
+
+/** Records the promises that the guard would have broken by blocking or reporting this change. */
+function countAllowedChange(
+  change: { job: Job; hold: Hold; after: Lease | undefined; isHandover: boolean },
+  { surplus, handoverCount }: Pattern,
+): void {
+  const { job, hold, after, isHandover } = change;
+  if (job === hold.job) couldFail(allowsHolder);
+  if (!isHandover && job.request?.args.includes('XX')) couldFail(allowsReplacement);
+  if (after !== undefined && after.expiresAtMs > hold.lease.expiresAtMs) couldFail(allowsExtension);
+  if (!isHandover || after !== undefined) return;
+  if (handoverCount === 0) couldFail(survivesHandover);
+  if (surplus >= regularSurplus && !isCarelessKey(job.key)) couldFail(fitsNoHandovers);
 }
 
 /** Returns whether a finding concerns the lease of a delayed job, or else its open request. */

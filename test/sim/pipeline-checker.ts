@@ -14,7 +14,7 @@ import {
   writeReplyOf,
 } from './pipeline-step.ts';
 import { hadNoEffect } from './reply-checker.ts';
-import { check, Violation } from './violation.ts';
+import { check, couldFail } from './violation.ts';
 
 /** A step that was sent. A *position* counts the committed changes of the shared keys. */
 interface Sent {
@@ -108,6 +108,7 @@ export class PipelineChecker {
     const sent = this.#get(id);
     freeze(sent);
     sent.lastIdAtReply = this.#lastId;
+    couldFail(onlyDocumented);
     if (reply.kind === 'error') return this.#failed(sent, reply.text);
     this.checkedCount += 1;
     if (sent.step.isEphemeral === true) this.#early.push({ sent, reply: plainOf(reply) });
@@ -123,7 +124,7 @@ export class PipelineChecker {
     const open = [...this.#sent.values()].filter((sent) => isPop(sent) && !sent.answer);
     for (const [element, position] of this.#undelivered) {
       const { sentAt = position } = open.shift() ?? {};
-      check(sentAt < position, 'no popped element is lost', () => `element ${element}`);
+      check(sentAt < position, losesNoElement, () => `element ${element}`);
     }
   }
 
@@ -133,7 +134,7 @@ export class PipelineChecker {
 
   #get(id: number): Sent {
     const sent = this.#sent.get(id);
-    if (sent === undefined) throw new Violation('only commands that were sent run', `step ${id}`);
+    check(sent !== undefined, 'only commands that were sent run', () => `step ${id}`);
     return sent;
   }
 
@@ -173,6 +174,7 @@ export class PipelineChecker {
     const [element = ''] = this.#state.list;
     this.#advance({ ...this.#state, list }, undefined);
     this.#undelivered.set(element, this.#position);
+    couldFail(losesNoElement);
   }
 
   #advance(state: PipelineState, id: number | undefined): void {
@@ -180,15 +182,15 @@ export class PipelineChecker {
     this.#states.push(state);
     if (id === undefined) return;
     const sent = this.#get(id);
-    check(sent.ranAt === undefined || mayRepeat(sent), 'no command runs twice', () => nameOf(sent));
+    if (!mayRepeat(sent))
+      check(sent.ranAt === undefined, 'no command runs twice', () => nameOf(sent));
     sent.ranAt = this.#position;
     this.#lastRunId = Math.max(this.#lastRunId, id);
     checkUnrefused(sent);
     const overtaker = laterThan(sent).find(
       ({ ranAt, answer }) => ranAt !== undefined || answer === 'no-effect',
     );
-    if (overtaker === undefined) return;
-    throw new Violation(inOrder, `${nameOf(sent)} ran after ${nameOf(overtaker)}`);
+    check(!overtaker, inOrder, () => `${nameOf(sent)} ran after ${nameOf(overtaker ?? sent)}`);
   }
 
   #failed(sent: Sent, text: string): void {
@@ -198,8 +200,9 @@ export class PipelineChecker {
     } else if (text.startsWith(lostReply) && sent.step.kind === 'large-script') {
       sent.answer = 'done';
       check(sent.ranAt !== undefined, 'an acknowledged command ran', () => nameOf(sent));
-    } else if (!/^(UNCERTAIN|UNBLOCKED) /.test(text)) {
-      throw new Violation('only documented errors occur', `${nameOf(sent)} got ${text}`);
+    } else {
+      const isUncertain = /^(UNCERTAIN|UNBLOCKED) /.test(text);
+      check(isUncertain, onlyDocumented, () => `${nameOf(sent)} got ${text}`);
     }
   }
 
@@ -246,6 +249,8 @@ export class PipelineChecker {
 }
 
 const inOrder = 'the commands of a connection run in order';
+const onlyDocumented = 'only documented errors occur';
+const losesNoElement = 'no popped element is lost';
 const lostReply = 'ERR the command ran, but its reply';
 
 const acquisitions: ReadonlySet<Step['kind']> = new Set(['lock', 'wait-lock', 'set-nx']);
@@ -263,12 +268,12 @@ function freeze(sent: Sent): void {
 }
 
 function checkUnrefused(sent: Sent): void {
-  if (sent.ranAt === undefined) return;
-  check(sent.answer !== 'down', 'a command that got LATE or CLUSTERDOWN never runs', () =>
-    nameOf(sent),
-  );
-  const isRefused = sent.answer === 'no-effect' && !mayRepeat(sent);
-  check(!isRefused, 'a refused command has no effect', () => nameOf(sent));
+  const hasRun = sent.ranAt !== undefined;
+  if (sent.answer === 'down') {
+    check(!hasRun, 'a command that got LATE or CLUSTERDOWN never runs', () => nameOf(sent));
+  } else if (sent.answer === 'no-effect' && !mayRepeat(sent)) {
+    check(!hasRun, 'a refused command has no effect', () => nameOf(sent));
+  }
 }
 
 function laterThan(sent: Sent): readonly Sent[] {
