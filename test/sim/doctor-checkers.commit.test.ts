@@ -27,6 +27,7 @@ class History {
   readonly findings: FindingChecker;
   key: string;
   term = 1;
+  flawedAtMicros = Number.NEGATIVE_INFINITY;
   readonly #program: ProgramName;
   #entry = entryOf(0, 0);
   #token = 0;
@@ -35,7 +36,8 @@ class History {
     this.#program = program;
     this.key = keyOfJob(program, 0, 0);
     const { scheduler, book } = this;
-    const calm = { tickMs, abortsDryRuns: false, wasFlawlessSince: () => true };
+    const wasFlawlessSince = (sinceMicros: number): boolean => this.flawedAtMicros < sinceMicros;
+    const calm = { tickMs, abortsDryRuns: false, wasFlawlessSince };
     const guard = new GuardChecker({ scheduler, book, isGuarded, ...calm });
     this.guard = guard;
     const nowMicros = (): number => scheduler.nowMicros;
@@ -162,6 +164,19 @@ describe('GuardChecker', () => {
     const late = history.lapse();
     history.acquire('b');
     expect(() => history.deleteAs(late)).toThrow('the doctor misses no lock-taken-away');
+  });
+
+  test('a failover excuses a missing finding only for the leases that it has met', () => {
+    const takeAfter = (ms: number) => () => {
+      const history = new History(false);
+      history.flawedAtMicros = 0;
+      history.wait(ms);
+      const late = history.lapse();
+      history.acquire('b');
+      history.deleteAs(late);
+    };
+    expect(takeAfter(500)).not.toThrow();
+    expect(takeAfter(2_000)).toThrow('the doctor misses no lock-taken-away');
   });
 
   test('rejects a late release without a finding, from one tick after the expiry', () => {

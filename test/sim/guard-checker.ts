@@ -212,6 +212,11 @@ export class GuardChecker {
     return this.#options.scheduler.nowMicros;
   }
 
+  /** How long a new leader pauses log time. */
+  get #graceMs(): number {
+    return 2 * timing.electionTimeoutTicks * this.#options.tickMs;
+  }
+
   #lockOf(key: string): Lock {
     const known = this.#locks.get(key);
     if (known !== undefined) return known;
@@ -427,8 +432,8 @@ export class GuardChecker {
     from: Sender,
     describe: () => string,
   ): void {
-    // A failover excuses late requests for some time.
-    if (!this.#options.wasFlawlessSince(job.begunAtMicros - limits.retryMsMax * 1_000)) return;
+    // A failover excuses the leases that began before log time ran again.
+    if (!this.#options.wasFlawlessSince(job.begunAtMicros - 1_000 * this.#graceMs)) return;
     const findAt = (each: Finding['kind']): number =>
       this.#foundAtMicros.get(`${each} ${from.client} ${job.key}`) ?? -1;
     // A holder that has taken a lock away isn't also reported as late.
@@ -444,8 +449,7 @@ export class GuardChecker {
     const { scheduler, book, tickMs, wasFlawlessSince } = this.#options;
     if (lease.expiresAtMs === NEVER) return;
     const sinceMicros = scheduler.nowMicros;
-    const graceMs = 2 * timing.electionTimeoutTicks * tickMs;
-    const delayMs = graceMs + timing.expiryDelayMsMax + 2 * tickMs;
+    const delayMs = this.#graceMs + timing.expiryDelayMsMax + 2 * tickMs;
     const leftMs = (lease.serverExpiresAtMs - timeMs + delayMs) / (2 - book.rateMax);
     scheduler.after(Math.ceil(1_000 * (leftMs + commitMsMax)), () => {
       if (!wasFlawlessSince(sinceMicros)) return;
