@@ -251,7 +251,7 @@ describe('LateChecker', () => {
 
 /** Acquires a lock with the token 1. Its node then pauses from 1 s to 6 s. */
 function holdAndPause(acquisition: WriteKind, own: Partial<LateWrite> = {}, holdCount = 1) {
-  const { checker, send, partition, leader } = start();
+  const { checker, send, partition, leader, observe } = start();
   const connection = {};
   for (let count = 1; count <= holdCount; count += 1) {
     const entry = send({ sentMs: 0 }, { ...own, kind: acquisition }, connection);
@@ -263,6 +263,7 @@ function holdAndPause(acquisition: WriteKind, own: Partial<LateWrite> = {}, hold
     checker,
     partition,
     leader,
+    observe,
     delayed: (kind: WriteKind, hungUpMs = Infinity) =>
       send({ ...paused, hungUpMs }, { ...own, kind }, connection),
     /** Uses another connection to the paused node. */
@@ -298,6 +299,19 @@ describe('LateChecker with locks', () => {
     Object.assign(leader, { appliedIndex: 2, counts: { installedSnapshots: 1 } });
     delayed('unlock').reply(6_000);
     expect(checker.leftLocks.size).toBe(1);
+  });
+
+  test('accepts LATE for an old hold from a leader that has lost writes in an earlier term', () => {
+    const { partition, leader, observe, delayed, meanwhile } = holdAndPause('enter');
+    leader.keyspace.effects = ['a new hold'];
+    for (const term of [1, 0, 2]) {
+      partition.term = term;
+      observe(1_500);
+    }
+    const unlock = delayed('unlock');
+    expect(() => unlock.reply(6_000)).toThrow('nothing has overtaken');
+    meanwhile('renew', 1);
+    expect(() => unlock.reply(6_000)).not.toThrow();
   });
 
   test('accepts LATE after a late removal that an earlier leader has run', () => {

@@ -333,6 +333,12 @@ export class LateChecker {
     // To a leader that has started from a later checkpoint or snapshot, every key looks written.
     if (leaders.some(({ unknownIndex }) => unknownIndex > knownIndex)) return undefined;
     if (this.#followsDroppedCreation(sent, knownIndex)) return undefined;
+    // A leader dates elements and holds when it runs a write, and keeps the date if it loses the
+    // write with its office. That date counts once any write of the key follows the delay.
+    const mayMisdate = leaders.some(({ abandonedIndex }) => abandonedIndex > knownIndex);
+    const isElement = targetOf(write).length > 1;
+    if (mayMisdate && isElement && this.#writesAfter(write, knownIndex).length > 0)
+      return undefined;
     if (this.#meetsOtherReader(write, knownIndex)) return undefined;
     const { newer, hasOldHold } = compare(write, this.#historyOf(sent), knownIndex);
     if (newer.length === 0) return applies;
@@ -364,11 +370,16 @@ export class LateChecker {
    */
   #meetsOtherReader(write: LateWrite, knownIndex: number): boolean {
     if (write.reader === undefined || write.kind === 'unlock') return false;
+    return this.#writesAfter(write, knownIndex).some(({ reader }) => reader !== write.reader);
+  }
+
+  /** Returns the other committed writes of the same key, whatever their element. */
+  #writesAfter(write: LateWrite, index: number): readonly LateWrite[] {
     const [key] = targetOf(write);
-    return [...this.#sent.values()].some(({ write: other, run }) => {
-      const isNewer = run !== undefined && run.index > knownIndex;
-      return isNewer && other.reader !== write.reader && targetOf(other)[0] === key;
-    });
+    return [...this.#sent.values()]
+      .filter(({ run }) => run !== undefined && run.index > index)
+      .map((sent) => sent.write)
+      .filter((other) => other !== write && targetOf(other)[0] === key);
   }
 
   /** Returns whether an earlier write of the connection was dropped while the key was missing. */

@@ -12,6 +12,8 @@ export interface Tenure {
   readonly term: number;
   /** The leader knows no writes up to this index, because its checkpoint or snapshot has them. */
   readonly unknownIndex: number;
+  /** The highest index of the uncommitted writes that it had run when it stopped leading before. */
+  abandonedIndex: number;
   untilMicros: number;
 }
 
@@ -23,6 +25,9 @@ interface Seen {
   readonly applied: { readonly index: number; readonly atMicros: number }[];
   snapshotCount: number;
   unknownIndex: number;
+  /** The index of the last write that it has run as a leader, while that is uncommitted; else 0. */
+  pendingIndex: number;
+  abandonedIndex: number;
 }
 
 /**
@@ -43,7 +48,8 @@ export class LateReplicas {
     const { appliedIndex: index, counts } = replica;
     let seen = this.#seen.get(replica);
     if (seen === undefined) {
-      seen = { applied: [], snapshotCount: counts.installedSnapshots, unknownIndex: index };
+      const indexes = { unknownIndex: index, pendingIndex: 0, abandonedIndex: 0 };
+      seen = { applied: [], snapshotCount: counts.installedSnapshots, ...indexes };
       this.#seen.set(replica, seen);
       this.#byNode.set(nodeId, seen);
     }
@@ -51,6 +57,7 @@ export class LateReplicas {
     seen.snapshotCount = counts.installedSnapshots;
     if (seen.applied.at(-1)?.index !== index) seen.applied.push({ index, atMicros: nowMicros });
     if (replica.servingTerm > 0) this.#observeLeader(replica, seen, nowMicros);
+    else seen.abandonedIndex = Math.max(seen.abandonedIndex, seen.pendingIndex);
   }
 
   /** Returns the progress of the node's current process. */
@@ -71,12 +78,21 @@ export class LateReplicas {
     return this.#entries.get(`${entry.term} ${entry.index}`) ?? [];
   }
 
-  #observeLeader(replica: LateReplica, { unknownIndex }: Seen, nowMicros: number): void {
+  #observeLeader(replica: LateReplica, seen: Seen, nowMicros: number): void {
+    const { unknownIndex, abandonedIndex } = seen;
     const { servingTerm: term, raft } = replica;
-    const tenure = this.#tenures.get(term) ?? { term, unknownIndex, untilMicros: 0 };
+    const tenure = this.#tenures.get(term) ?? {
+      term,
+      unknownIndex,
+      abandonedIndex,
+      untilMicros: 0,
+    };
+    tenure.abandonedIndex = abandonedIndex;
     tenure.untilMicros = nowMicros;
     this.#tenures.set(term, tenure);
     const { effects } = replica.keyspace;
+    const openIndex = raft.lastIndex + Math.sign(effects.length);
+    seen.pendingIndex = openIndex > replica.appliedIndex ? openIndex : 0;
     const name = `${term} ${raft.lastIndex + 1}`;
     // A turn that was discarded never becomes this entry.
     if (effects.length === 0) return void this.#entries.delete(name);
