@@ -15,8 +15,12 @@ interface Times {
   readonly sentMs: number;
   readonly args?: readonly string[];
   readonly hungUpMs?: number;
-  readonly unreadMs?: number;
+  readonly unreadMs?: readonly [from: number, until: number];
   readonly pauseMs?: readonly [from: number, until: number];
+}
+
+function spansOf(ms: Times['pauseMs']): Journey['pauses'] {
+  return ms ? [{ fromMicros: 1_000 * ms[0], untilMicros: 1_000 * ms[1] }] : [];
 }
 
 function start() {
@@ -58,8 +62,8 @@ function start() {
       sentAtMicros: 1_000 * sentMs,
       arrivesAtMicros: 1_000 * sentMs,
       hungUpAtMicros: 1_000 * hungUpMs,
-      socketPauses: unreadMs ? [{ fromMicros: 1_000 * unreadMs, untilMicros: 1_000 * sentMs }] : [],
-      pauses: pauseMs ? [{ fromMicros: 1_000 * pauseMs[0], untilMicros: 1_000 * pauseMs[1] }] : [],
+      socketPauses: spansOf(unreadMs),
+      pauses: spansOf(pauseMs),
     };
     checker.sent(write, journey, connection, 1);
     return {
@@ -116,6 +120,13 @@ describe('LateChecker', () => {
     ['its client hung up after it ran', [{ hungUpMs: 1_001, pauseMs: [0, 1_000] }, 1_000]],
   ])('accepts an overtaken write if %s', (_, args) => {
     expect(() => overtake(...args)).not.toThrow();
+  });
+
+  test('an overloaded node may miss a hang-up during a short pause, but not a long one', () => {
+    const runAfter = (ms: number) => () =>
+      overtake({ hungUpMs: 90, pauseMs: [0, ms], unreadMs: [ms, 900] }, 900);
+    expect(runAfter(130)).not.toThrow();
+    expect(runAfter(500)).toThrow(overwrites);
   });
 
   test('accepts and counts a late write after writes of other keys and of its connection', () => {
@@ -244,8 +255,8 @@ describe('LateChecker', () => {
     expect(() => send({ sentMs: 6_000, pauseMs: [0, 5_000] }).reply(6_001)).toThrow(waits);
     expect(() => send({ sentMs: 0 }).reply(3_800)).toThrow(waits);
     expect(() => send({ sentMs: 0 }).reply(4_100)).not.toThrow();
-    expect(() => send({ sentMs: 2_000, unreadMs: 100 }).reply(3_900)).toThrow(waits);
-    expect(() => send({ sentMs: 2_000, unreadMs: 100 }).reply(4_200)).not.toThrow();
+    expect(() => send({ sentMs: 2_000, unreadMs: [100, 2_000] }).reply(3_900)).toThrow(waits);
+    expect(() => send({ sentMs: 2_000, unreadMs: [100, 2_000] }).reply(4_200)).not.toThrow();
   });
 });
 

@@ -434,7 +434,8 @@ export class LateChecker {
   /** Returns why a write is late, if the nodes could know that before it ran. */
   #findLateness({ journey, passes }: Sent, ranAtMicros: number): Lateness | undefined {
     const { profile } = this.#options;
-    const { arrivesAtMicros, hungUpAtMicros, pauses } = journey;
+    const { arrivesAtMicros, pauses } = journey;
+    const hungUpAtMicros = findVisibleHangUp(journey, profile.drift);
     const slackMicros = 1_000 * profile.tickMs + turnMicros;
     const exceeds = (micros: number, limitMicros: number): boolean =>
       (micros - slackMicros) * (1 - profile.drift) > limitMicros;
@@ -470,6 +471,19 @@ export class LateChecker {
     }
     return startMicros;
   }
+}
+
+/**
+ * Suppose that a client sends a pipeline and hangs up during a pause that is too short to notice.
+ * If the node is overloaded, it then stops reading before it reaches the end of the input.
+ */
+function findVisibleHangUp(journey: Journey, drift: number): number {
+  const { hungUpAtMicros, pauses, socketPauses = [] } = journey;
+  const pause = pauses.find(({ untilMicros }) => untilMicros >= hungUpAtMicros);
+  if (pause === undefined || pause.fromMicros > hungUpAtMicros) return hungUpAtMicros;
+  if (pause.untilMicros - pause.fromMicros > pauseMicros / (1 - drift)) return hungUpAtMicros;
+  const unread = socketPauses.find(({ fromMicros }) => fromMicros === pause.untilMicros);
+  return unread?.untilMicros ?? hungUpAtMicros;
 }
 
 /** Checks that a write which was certainly late was allowed to follow the earlier ones. */
