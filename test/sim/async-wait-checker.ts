@@ -21,6 +21,9 @@ interface OpenWait extends SentWait {
   onLeft?: (() => void) | undefined;
 }
 
+/** A node sees that a client which didn't read has left, and ends its waits, within this time. */
+export const withdrawalMicrosMax = 4_000_000;
+
 /**
  * Checks that waits with `ASYNC` leave no lock without a holder: neither after a release, nor after
  * their connection has closed. It reads only the committed log and the replies that nodes write.

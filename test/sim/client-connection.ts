@@ -5,7 +5,7 @@ import type { OnRead } from './certainty.ts';
 import type { Scheduled, Scheduler } from './scheduler.ts';
 import type { ClientPort } from './sim-client.ts';
 import type { OnReply, SentRequest, SimSocket } from './sim-socket.ts';
-import { check, couldFail } from './violation.ts';
+import { check } from './violation.ts';
 
 export interface ConnectionOptions {
   readonly id: number;
@@ -19,7 +19,6 @@ export interface ConnectionOptions {
 
 /** A node answers within this time, not counting its pauses, however slow its disk is. */
 const patienceMicros = 20_000_000;
-const noHang = 'no request hangs';
 const connectionsPerClientMax = 1_000_000;
 
 /** The events of a client's connection. */
@@ -43,7 +42,6 @@ export class ClientConnection {
   #nodeId: number | undefined;
   #count = 1;
   #repliedAtMicros = 0;
-  #hasAsked = false;
 
   constructor(options: ConnectionOptions, events: ConnectionEvents) {
     this.#options = options;
@@ -88,9 +86,6 @@ export class ClientConnection {
     const nodeId = this.#nodeId;
     const socket = this.#socket;
     if (nodeId === undefined || socket === undefined) return undefined;
-    // A run that ends earlier can't show a request that hangs.
-    if (!this.#hasAsked) scheduler.after(patienceMicros, () => couldFail(noHang));
-    this.#hasAsked = true;
     const watch = (sinceMicros: number, pausedMicros = 0): void => {
       const dueMicros = sinceMicros + patienceMicros + pausedMicros;
       timer = scheduler.after(dueMicros - scheduler.nowMicros, () => {
@@ -99,7 +94,11 @@ export class ClientConnection {
         if (this.#repliedAtMicros > sinceMicros) return watch(this.#repliedAtMicros);
         const micros = port.findPausedMicros(nodeId, sinceMicros);
         if (micros === undefined) return watch(scheduler.nowMicros);
-        check(micros > pausedMicros, noHang, () => `${args.join(' ')} at node ${nodeId}`);
+        check(
+          micros > pausedMicros,
+          'no request hangs',
+          () => `${args.join(' ')} at node ${nodeId}`,
+        );
         watch(sinceMicros, micros);
       });
     };

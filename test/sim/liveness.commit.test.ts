@@ -4,7 +4,7 @@ import { LoginChecker } from './login-checker.ts';
 import type { World } from './world.ts';
 
 /** Probes a group that commits an entry in every tick, and whose replica applies it later. */
-function probeWithLag(lagTicks: number): Promise<void> {
+function probeWithLag(lagTicks: number, openRequest?: readonly string[]): Promise<void> {
   const group = { partition: 0, committedIndex: 0 };
   const replica = { appliedIndex: 0, keyspace: {} };
   const world = {
@@ -15,6 +15,7 @@ function probeWithLag(lagTicks: number): Promise<void> {
     collections: { finish: () => undefined },
     pipelines: { finish: () => undefined },
     probeKeys: () => [],
+    findOpenRequest: () => openRequest,
     stopClients: () => undefined,
     scheduler: { nowMicros: 0 },
     logins: new LoginChecker(() => 0),
@@ -32,5 +33,9 @@ test.each([0, 1, 20])('a replica may apply new commits %i ticks later', async (l
 });
 
 test('a replica that lags further behind is a violation', async () => {
-  await expect(probeWithLag(21)).rejects.toThrow('node 1, partition 0 has applied 779 of 780');
+  await expect(probeWithLag(21)).rejects.toThrow('node 1, partition 0 has applied 599 of 600');
+});
+
+test('a request that is still open at the end is a violation', async () => {
+  await expect(probeWithLag(0, ['GET', 'k'])).rejects.toThrow('no request hangs: GET k');
 });

@@ -1,6 +1,7 @@
 import type { CommittedState } from '../../src/keyspace/committed-state.ts';
 import { nodeOf } from '../../src/raft/types.ts';
 import { sha1Hex } from '../harness/request.ts';
+import { withdrawalMicrosMax } from './async-wait-checker.ts';
 import { packedValueOf } from './edit-resolver.ts';
 import type { LeaseBook } from './lease-book.ts';
 import { requestOf } from './operation.ts';
@@ -16,6 +17,8 @@ const answerTicks = 200;
 const lagTicks = 20;
 /** Clients keep writing, so a replica has caught up if it lacks only so many entries. */
 const lagEntries = 20;
+/** No simulated client waits, or stops reading, for as long. */
+const patienceMs = 20_000;
 const stepTicks = 10;
 const probeTtlMs = 60_000;
 
@@ -58,10 +61,14 @@ export async function probe(world: World, advance: (ms: number) => Promise<void>
       });
     }
   }
-  await waitUntil(() => open.size === 0 && world.isQuiet, tickCount + answerTicks - lagTicks);
+  await waitUntil(() => open.size === 0, tickCount + answerTicks - lagTicks);
+  check(open.size === 0, 'progress after faults end', () => `no grant of ${[...open].join(', ')}`);
+  await waitUntil(() => world.findOpenRequest() === undefined, tickCount + patienceMs / tickMs);
+  const hanging = world.findOpenRequest();
+  if (world.profile.asyncClientCount > 0) await advance(withdrawalMicrosMax / 1_000);
   const due = world.groups.map(({ partition, committedIndex }) => ({ partition, committedIndex }));
   await advance(lagTicks * tickMs);
-  check(open.size === 0, 'progress after faults end', () => `no grant of ${[...open].join(', ')}`);
+  check(hanging === undefined, 'no request hangs', () => `${hanging?.join(' ')}`);
   for (const { partition, committedIndex } of due) {
     checkMembers(partition, nodes);
     for (const { nodeId, process } of nodes) {

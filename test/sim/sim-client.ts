@@ -13,7 +13,7 @@ import type { Answer, ReplyChecker } from './reply-checker.ts';
 import type { Scheduler } from './scheduler.ts';
 import type { SentRequest, SimSocket, SocketEvents } from './sim-socket.ts';
 import type { TrustBook } from './trust-book.ts';
-import { couldFail, Violation } from './violation.ts';
+import { check } from './violation.ts';
 
 /** A lock that clients share, or acquire for themselves, and one that several clients can hold. */
 export const sharedKey = 'shared';
@@ -146,7 +146,6 @@ export class SimClient {
     const sent = this.#socket.send(request.args, (reply, span) => {
       const answer = this.#options.checker.check(request, reply, span);
       if (connection !== this.#connection) return;
-      if (port.wasHealthySince(nodeId, sentAtMicros)) couldFail('no request hangs');
       this.#answered(request, answer, sentAtMicros);
     });
     const waits = (): boolean =>
@@ -173,9 +172,9 @@ export class SimClient {
 
   #giveUp(request: Request, nodeId: number, sentAtMicros: number): void {
     const { port, counts } = this.#options;
-    if (port.wasHealthySince(nodeId, sentAtMicros)) {
-      throw new Violation('no request hangs', `${request.args.join(' ')} at node ${nodeId}`);
-    }
+    // A node answers however slow its disk is. Only a pause explains a missing reply.
+    const wasPaused = port.findPausedMicros(nodeId, sentAtMicros) !== 0;
+    check(wasPaused, 'no request hangs', () => `${request.args.join(' ')} at node ${nodeId}`);
     counts.unknown += 1;
     this.#disconnect();
     this.#goOn(0);

@@ -167,10 +167,10 @@ export class SimSocket implements Socket {
     return this.#isClosedByClient;
   }
 
-  /** Whether the client still expects a reply. */
-  get isWaiting(): boolean {
-    if (this.#isClosedByClient || this.#isClosedByNode) return false;
-    return this.#process !== undefined && this.#unanswered.length + this.#output.length > 0;
+  /** Returns the oldest request that a running node still owes a reply. */
+  findOpenRequest(): readonly string[] | undefined {
+    const isOpen = !this.#isClosedByClient && !this.#isClosedByNode && this.#process?.alive;
+    return isOpen ? this.#unanswered[0]?.args : undefined;
   }
 
   /** Delays the next bytes. */

@@ -1,6 +1,7 @@
 import { limits } from '../../src/base/limits.ts';
 import { refusalCode } from '../../src/cluster/admission.ts';
 import { firstIncarnation } from '../../src/cluster/member-record.ts';
+import type { CloseReason } from '../../src/commands/connection/session.ts';
 import type { AppliedEffect } from '../../src/keyspace/effect.ts';
 import { holdersOf } from '../../src/keyspace/holders.ts';
 import { partitionOfSlot, slotOf } from '../../src/keyspace/slot.ts';
@@ -15,7 +16,7 @@ import type { PeerHello, Refusal } from '../../src/transport/handshake.ts';
 import type { RaftPacket } from '../../src/transport/packet.ts';
 import { Prng } from '../harness/prng.ts';
 import { sha1Hex } from '../harness/request.ts';
-import { AsyncWaitChecker } from './async-wait-checker.ts';
+import { AsyncWaitChecker, withdrawalMicrosMax } from './async-wait-checker.ts';
 import { asyncRequestCountMax } from './async-wait-client.ts';
 import { batchCountMax } from './batch-client.ts';
 import { CollectionChecker } from './collection-checker.ts';
@@ -24,6 +25,7 @@ import { EphemeralChecker } from './ephemeral-checker.ts';
 import { FindingChecker } from './finding-checker.ts';
 import { GroupChecker, type OnCommitted } from './group-checker.ts';
 import { findNote, GuardChecker } from './guard-checker.ts';
+import { HealthWatch, watchMicros } from './health-watch.ts';
 import { LateChecker } from './late-checker.ts';
 import { LeaseBook } from './lease-book.ts';
 import { isDenial, LoginChecker } from './login-checker.ts';
@@ -64,6 +66,12 @@ export interface WorldOptions extends ProfileOptions {
   readonly trace: OnTrace | undefined;
 }
 
+/** A client, and the node to which it is connected. */
+interface ClientAt {
+  readonly id: number;
+  readonly nodeId: number;
+}
+
 /** More pending replies than this are a bug, because each client sends few requests at a time. */
 const waitingMax = 128;
 
@@ -79,10 +87,7 @@ const goneStartsOneIn = 4;
 const upgradeStepMs = 500;
 /** In a cluster without faults, the leader learns within this time that a client has left. */
 const cancelMicrosMax = 2_000_000;
-/** A node sees that a client which didn't read has left, and ends its waits, within this time. */
-const withdrawalMicrosMax = 2_000_000 + cancelMicrosMax;
 const givesNoError = 'a healthy cluster gives no error';
-const watchMicros = 1_000_000;
 const clientDelayMicrosMax = 2_000;
 
 /**
@@ -93,6 +98,7 @@ export class World {
   readonly profile: Profile;
   readonly nodes: readonly SimNode[];
   readonly roster: Roster;
+  readonly health: HealthWatch;
   readonly operator: Operator;
   readonly groups: readonly GroupChecker[];
   readonly nemesis: Nemesis;
@@ -140,15 +146,9 @@ export class World {
   readonly #others: readonly OtherClient[];
   readonly #sockets: SimSocket[] = [];
   readonly #touched = new Set<number>();
-  readonly #stoppedAtMicros = new Map<number, number>();
   readonly #trace: StateTrace | undefined;
   readonly #seed: number;
   #clientsStopped = false;
-  #linkChangedAtMicros = 0;
-  /** The last time at which `#watchFaults` found a fault, and the leaders that it last saw. */
-  #flawedAtMicros = 0;
-  #lastLeaders: string | undefined;
-  #calmSinceMicros = 0;
 
   constructor(options: WorldOptions) {
     const { seed } = options;
@@ -182,7 +182,7 @@ export class World {
       tickMs: profile.tickMs,
       isGuarded: profile.isGuarded,
       abortsDryRuns: profile.knobs.stepsPerClockRead < 10_000,
-      wasFlawlessSince: (sinceMicros) => this.#wasFlawlessSince(sinceMicros),
+      wasFlawlessSince: (sinceMicros) => this.health.wasFlawlessSince(sinceMicros),
     });
     this.findings = new FindingChecker({
       book,
@@ -205,6 +205,7 @@ export class World {
       return new SimNode({ nodeId: at + 1, seed, profile, scheduler, network, observer });
     });
     this.roster = new Roster(this.nodes, profile.nodeCount);
+    this.health = new HealthWatch({ scheduler, network, roster: this.roster });
     const died = (nodeId: number): void => this.nodeDied(nodeId);
     const nemesisPrng = new Prng(prng.u32());
     this.#clients = this.#makeClients(new Prng(prng.u32()));
@@ -240,12 +241,12 @@ export class World {
 
   /** Whether the cluster has been healthy for a few seconds. */
   get isCalm(): boolean {
-    return this.#wasFlawlessSince(this.scheduler.nowMicros);
+    return this.health.wasFlawlessSince(this.scheduler.nowMicros);
   }
 
-  /** Whether every request has its reply. A request that hangs keeps the run going. */
-  get isQuiet(): boolean {
-    return this.#sockets.every(({ isWaiting }) => !isWaiting);
+  /** Returns a request whose client still waits for the reply. */
+  findOpenRequest(): readonly string[] | undefined {
+    return this.#sockets.map((socket) => socket.findOpenRequest()).find(Boolean);
   }
 
   /** Stops the clients from sending new requests. */
@@ -440,10 +441,7 @@ export class World {
           events: {
             ...events,
             closing: (reason) => {
-              const line = `node ${nodeId} closes a connection of client ${id}: ${reason}`;
-              this.#trace?.tell(line, true);
-              const isStranded = reason === 'this node reaches no leader';
-              if (isStranded) check(!this.isCalm, givesNoError, () => line);
+              this.#checkClosing({ id, nodeId }, reason);
               events.closing?.(reason);
             },
           },
@@ -454,81 +452,47 @@ export class World {
             const { process } = this.#node(nodeId);
             return process?.router === undefined || this.#clientsStopped ? undefined : process;
           },
-          onWritten: (sent, reply) => {
-            const { args, readAtMicros } = sent;
-            const describe = (): string => {
-              const request = shorten(args.map((arg) => shorten(arg, 60)).join(' '), 600);
-              const times = `sent at ${sent.sentAtMicros / 1_000}, read at ${readAtMicros / 1_000}`;
-              const text = shorten(JSON.stringify(reply), 400);
-              return `client ${id} at node ${nodeId}: ${request}: ${text} (${times})`;
-            };
-            this.#trace?.tell(describe(), true);
-            this.late.written(sent, reply);
-            this.asyncWaits.written(args, reply);
-            if (reply.kind !== 'error' && testedInvariants.has(givesNoError)) return;
-            // A request may wait in its socket long before the node reads it.
-            if (!this.#wasFlawlessSince(sent.arrivesAtMicros)) return;
-            const isLogin = isDenial(reply) && this.logins.has(id);
-            if (isLogin || isRefusal(args, reply) || this.late.followsHangUp(sent, reply)) return;
-            check(reply.kind !== 'error', givesNoError, describe);
-          },
+          onWritten: (sent, reply) => this.#checkReply({ id, nodeId }, sent, reply),
         }),
-      wasHealthySince: (nodeId, sinceMicros) => {
-        const { disk, process } = this.#node(nodeId);
-        const disturbedAtMicros = this.#stoppedAtMicros.get(nodeId) ?? 0;
-        const unwell =
-          disk.stuck || disk.slowMicros + disk.delayMicros > 0 || process?.paused !== false;
-        if (unwell || !process.alive) return false;
-        return Math.max(disturbedAtMicros, process.resumedAtMicros) < sinceMicros;
-      },
-      findPausedMicros: (nodeId, sinceMicros) => this.#findPausedMicros(nodeId, sinceMicros),
-      wasFlawlessSince: (sinceMicros) => this.#wasFlawlessSince(sinceMicros),
+      wasHealthySince: (nodeId, since) => this.health.wasHealthySince(this.#node(nodeId), since),
+      findPausedMicros: (nodeId, since) => this.health.findPausedMicros(this.#node(nodeId), since),
+      wasFlawlessSince: (sinceMicros) => this.health.wasFlawlessSince(sinceMicros),
       leftQueue: (key, owner, request) => this.#checkLeft(key, owner, request),
     };
   }
 
-  #findPausedMicros(nodeId: number, sinceMicros: number): number | undefined {
-    const { disk, process } = this.#node(nodeId);
-    if (disk.stuck || process?.paused !== false) return undefined;
-    return process.pauses.reduce((sum, { fromMicros, untilMicros }) => {
-      return sum + Math.max(0, untilMicros - Math.max(fromMicros, sinceMicros));
-    }, 0);
+  #checkReply({ id, nodeId }: ClientAt, sent: SentRequest, reply: Reply): void {
+    const { args, readAtMicros } = sent;
+    const describe = (): string => {
+      const request = shorten(args.map((arg) => shorten(arg, 60)).join(' '), 600);
+      const times = `sent at ${sent.sentAtMicros / 1_000}, read at ${readAtMicros / 1_000}`;
+      const text = shorten(JSON.stringify(reply), 400);
+      return `client ${id} at node ${nodeId}: ${request}: ${text} (${times})`;
+    };
+    this.#trace?.tell(describe(), true);
+    this.late.written(sent, reply);
+    this.asyncWaits.written(args, reply);
+    if (reply.kind !== 'error' && testedInvariants.has(givesNoError)) return;
+    // A request may wait in its socket long before the node reads it.
+    if (!this.health.wasFlawlessSince(sent.arrivesAtMicros)) return;
+    const isLogin = isDenial(reply) && this.logins.has(id);
+    if (isLogin || isRefusal(args, reply) || this.late.followsHangUp(sent, reply)) return;
+    check(reply.kind !== 'error', givesNoError, describe);
   }
 
-  /** Notes faults that may be over by the time that `#wasFlawlessSince` is asked. */
+  #checkClosing({ id, nodeId }: ClientAt, reason: CloseReason): void {
+    const line = `node ${nodeId} closes a connection of client ${id}: ${reason}`;
+    this.#trace?.tell(line, true);
+    if (reason === 'this node reaches no leader') check(!this.isCalm, givesNoError, () => line);
+  }
+
+  /** Also checks the waits of closed connections, once the cluster has been calm for a while. */
   #watchFaults(): void {
-    if (!this.#isFlawless) this.#flawedAtMicros = this.scheduler.nowMicros;
-    if (this.profile.asyncClientCount > 0) this.#checkClosedWaits();
-    this.#lastLeaders = this.#leaders;
-    this.scheduler.after(watchMicros, () => this.#watchFaults());
-  }
-
-  /** Checks the waits of all closed connections, once the cluster has been calm for long enough. */
-  #checkClosedWaits(): void {
-    const { nowMicros } = this.scheduler;
-    const leaders = this.#leaders;
-    const isCalm = leaders !== undefined && leaders === this.#lastLeaders;
-    if (!isCalm || !this.#wasCalmSince(nowMicros)) this.#calmSinceMicros = nowMicros;
-    const dueMicros = nowMicros - withdrawalMicrosMax;
-    if (this.#calmSinceMicros < dueMicros && this.#isCommitted) this.asyncWaits.settle(dueMicros);
-  }
-
-  #wasFlawlessSince(sinceMicros: number): boolean {
-    return this.#flawedAtMicros < sinceMicros - cancelMicrosMax && this.#isFlawless;
-  }
-
-  /** Whether there is no fault now, and the leaders are those of the last `#watchFaults`. */
-  get #isFlawless(): boolean {
-    if (!this.network.wasFlawlessSince(this.scheduler.nowMicros - watchMicros)) return false;
-    const leaders = this.#leaders;
-    // A node that has lost its data answers CLUSTERDOWN until each partition has admitted it again.
-    const areAllUp = this.roster.active.every(({ status, process }) => {
-      const partitions = process?.partitions ?? [];
-      const hasData = partitions.every(({ raft }) => raft.configuration.voters.length > 0);
-      return status === 'up' && hasData;
-    });
-    const isSettled = areAllUp && leaders !== undefined && leaders === this.#lastLeaders;
-    return isSettled && this.#wasCalmSince(this.scheduler.nowMicros);
+    const { health, scheduler } = this;
+    health.look();
+    const dueMicros = scheduler.nowMicros - withdrawalMicrosMax;
+    if (health.calmSinceMicros < dueMicros && health.isCommitted) this.asyncWaits.settle(dueMicros);
+    scheduler.after(watchMicros, () => this.#watchFaults());
   }
 
   /**
@@ -537,44 +501,12 @@ export class World {
    */
   #checkLeft(key: string, owner: string, request: SentRequest): void {
     const sinceMicros = this.scheduler.nowMicros;
-    const leaders = this.#leaders;
+    const leaders = this.health.leaders;
     this.scheduler.after(cancelMicrosMax, () => {
       if (request.isAnswered) return;
-      const isSettled = this.#isCommitted && leaders !== undefined && leaders === this.#leaders;
-      if (isSettled && this.#wasCalmSince(sinceMicros)) this.queues.left(key, owner);
-    });
-  }
-
-  /** Identifies the leaders of all partitions; undefined if one has none, or two. */
-  get #leaders(): string | undefined {
-    const partitions = this.nodes.flatMap(({ process }) => process?.partitions ?? []);
-    const leading = partitions.filter(({ raft }) => raft.isLeader);
-    const groupCount = new Set(partitions.map(({ id }) => id)).size;
-    if (leading.length !== groupCount) return undefined;
-    return leading.map(({ id, raft }) => `${id}/${raft.term}`).join();
-  }
-
-  /** Whether the leaders have committed their whole logs. A slow network can delay that. */
-  get #isCommitted(): boolean {
-    const partitions = this.nodes.flatMap(({ process }) => process?.partitions ?? []);
-    return partitions.every(({ raft }) => !raft.isLeader || raft.commitIndex === raft.lastIndex);
-  }
-
-  /** Returns whether no fault has disturbed the cluster since then, or shortly before. */
-  #wasCalmSince(sinceMicros: number): boolean {
-    const calmSinceMicros = sinceMicros - cancelMicrosMax;
-    if (this.#linkChangedAtMicros > calmSinceMicros) return false;
-    const port = this.#clientPort();
-    const running = this.nodes.filter(({ status }) => status !== 'down');
-    return running.every(({ nodeId }) => {
-      const isLinked = running.every((other) => {
-        const { network } = this;
-        const to = other.nodeId;
-        return to === nodeId || (network.isUp(nodeId, to) && network.isOpen(nodeId, to));
-      });
-      // A node that is being removed may no longer know the leaders.
-      const isMember = this.roster.standingOf(nodeId) === 'member';
-      return isLinked && isMember && port.wasHealthySince(nodeId, calmSinceMicros);
+      const isSettled =
+        this.health.isCommitted && leaders !== undefined && leaders === this.health.leaders;
+      if (isSettled && this.health.wasCalmSince(sinceMicros)) this.queues.left(key, owner);
     });
   }
 
@@ -601,7 +533,7 @@ export class World {
       },
       shakeHands: (from, to) => this.#shakeHands(from, to),
       linkChanged: (from, to, isUp) => {
-        this.#linkChangedAtMicros = this.scheduler.nowMicros;
+        this.health.linkChanged();
         const dialler = up(from).transport;
         const listener = up(to).transport;
         this.drainDue = true;
@@ -739,7 +671,7 @@ export class World {
   }
 
   nodeDied(nodeId: number): void {
-    this.#stoppedAtMicros.set(nodeId, this.scheduler.nowMicros);
+    this.health.nodeDied(nodeId);
     this.asyncWaits.nodeDied(nodeId);
     for (const client of [...this.#clients, ...this.#others]) client.nodeDied(nodeId);
   }
