@@ -24,7 +24,17 @@ export const asyncWaitMutants: readonly Mutant[] = [
       from: "share !== undefined && kind === 'error'",
       to: 'false',
     }),
-    profile: { faults: ['isolate'], faultEveryMs: 4_000, outageMsMax: 12_000, safetyMs: 60_000 },
+    catcher: 'story',
+    story: 'a cancellation that a deposed leader has lost still releases the grant',
+  },
+  {
+    ...mutant('repeated-lock-denied', 'a repeated acquisition gets LATE for its own lock', {
+      file: 'src/routing/fate.ts',
+      from: 'deniesEffect ? uncertain(leaderLost) : reply',
+      to: 'reply',
+    }),
+    catcher: 'story',
+    story: 'after a snapshot, an acquisition never gets LATE for a lock that it holds',
   },
   mutant('cancelled-try-joins', 'a wait that is cancelled in its first run still joins', {
     file,

@@ -1,10 +1,11 @@
 import { messageOf } from '../../src/base/errors.ts';
 import type { SeedRun } from './hunt.ts';
 import type { Mutant } from './mutant.ts';
+import type { Story } from './stories.ts';
 
 export type RunSeed = (seed: number, untilMs?: number) => Promise<SeedRun>;
 
-export type CatcherOptions = Pick<Mutant, 'catcher' | 'nodes' | 'profile' | 'client'>;
+export type CatcherOptions = Pick<Mutant, 'catcher' | 'nodes' | 'profile' | 'client' | 'story'>;
 
 /** Loads the code under test, which includes the mutant's edits. */
 export function openCatcher(options: CatcherOptions): Promise<RunSeed> {
@@ -12,7 +13,7 @@ export function openCatcher(options: CatcherOptions): Promise<RunSeed> {
   if (options.catcher === 'failing-writes') return openFailingWrites();
   if (options.catcher === 'divergence') return openDivergence();
   if (options.catcher === 'succession') return openSuccession();
-  if (options.catcher === 'first-tick') return openFirstTick();
+  if (options.catcher === 'story' && options.story) return openStory(options.story);
   if (options.catcher === 'comparison') return openComparison(options);
   return options.catcher === 'core' ? openCore() : openSimulator(options);
 }
@@ -65,9 +66,9 @@ async function openSuccession(): Promise<RunSeed> {
   return catcherOf(runSuccession);
 }
 
-async function openFirstTick(): Promise<RunSeed> {
-  const { runFirstTick } = await import('../policies/late/first-tick.ts');
-  return catcherOf(runFirstTick);
+async function openStory(story: Story): Promise<RunSeed> {
+  const { stories } = await import('./stories.ts');
+  return catcherOf(async () => stories[story]());
 }
 
 function catcherOf(runScenario: (seed: number) => Promise<void>): RunSeed {

@@ -66,13 +66,8 @@ export class Hunters {
    * edits had no part in the violation, the original fails at the same simulated time.
    */
   async #passes(options: CatcherOptions, seed: number, caughtMs: number): Promise<boolean> {
-    const name = JSON.stringify([
-      options.catcher,
-      options.nodes,
-      options.client,
-      options.profile,
-      seed,
-    ]);
+    const { catcher, nodes, client, story, profile } = options;
+    const name = JSON.stringify([catcher, nodes, client, story, profile, seed]);
     const known = this.#controls.get(name);
     // If the longer run has failed, that may have happened only later.
     if (known !== undefined && known.untilMs > caughtMs && (await known.passes)) return true;

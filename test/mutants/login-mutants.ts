@@ -32,6 +32,14 @@ export const loginMutants: readonly Mutant[] = [
     from: '!permissions.allowsSubscription(each, false)',
     to: 'false',
   }),
+  {
+    ...mutant('overloaded-subscriber', 'an overloaded node keeps a revoked subscriber', {
+      file: 'src/server/users.ts',
+      from: 'turn.deliveries.add(worker)',
+      to: 'turn.enqueue(worker)',
+    }),
+    profile: { ...profile, faults: [], overloadClientCount: 3 },
+  },
   mutant('revoked-password', 'a connection outlasts the password with which it logged in', {
     file: 'src/commands/users/users.ts',
     from: 'isUsed && !user.passwords.includes(passwordHash)',

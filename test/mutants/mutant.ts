@@ -1,4 +1,5 @@
 import type { ProfileFields } from '../sim/profile.ts';
+import type { Story } from './stories.ts';
 
 /** One change to the compiled code. */
 export interface Edit {
@@ -14,8 +15,8 @@ export interface Edit {
  * careless clients, one sick part at a time, `--tokens-above now`, delayed lock clients or waits
  * with `ASYNC`, or random tests of the Raft core alone, or of routing on nodes whose disks never
  * fail, or the comparison with separate Redis servers, or commands that throw at each of their
- * writes, or a simulated cluster with a wrong replica, or with a successor, or a node that freezes
- * before its first tick.
+ * writes, or a simulated cluster with a wrong replica, or with a successor, or one scripted
+ * race.
  */
 export const catchers = [
   'simulator',
@@ -31,7 +32,7 @@ export const catchers = [
   'failing-writes',
   'divergence',
   'succession',
-  'first-tick',
+  'story',
 ] as const;
 
 export type Catcher = (typeof catchers)[number];
@@ -56,6 +57,8 @@ export interface Mutant {
   readonly nodes?: number | undefined;
   /** For the comparison: runs only the clients whose name contains this text. */
   readonly client?: string;
+  /** For the catcher `story`. */
+  readonly story?: Story;
   /** For the simulator: the faults, clients and knobs that the bug needs. Seeds draw the rest. */
   readonly profile?: ProfileFields;
   /**

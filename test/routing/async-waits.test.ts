@@ -529,25 +529,6 @@ describe.each([
   });
 });
 
-test('a cancellation that a deposed leader has lost still releases the grant', () => {
-  const cluster = new SmallCluster().lead(1);
-  const [holder, client] = [cluster.node(1).open(), cluster.node(1).open()];
-  talk(holder, 'KLOCK a me 60000');
-  talk(client, waitFor('a', 'x', 7));
-  talk(holder, 'KUNLOCK a me');
-  cluster.isolate(1);
-  // A later write keeps the node from repeating the cancellation in the connection's order.
-  client.say('KUNLOCK a x');
-  client.say('INCR n');
-  cluster.run(2 * limits.leaderWaitMs);
-  expect(take(client)).toMatch(/^-UNCERTAIN /);
-  expect(stateOf(cluster, 'a')).toBe('x +0');
-  client.close();
-  cluster.heal();
-  cluster.run(2_000);
-  expect(stateOf(cluster, 'a')).toBe('free');
-});
-
 test('a node refuses new waits while too many ends of waits are unconfirmed', () => {
   const cluster = new SmallCluster().lead(1);
   const [holder, client] = [cluster.node(1).open(), cluster.node(2).open()];

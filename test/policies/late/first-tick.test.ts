@@ -1,11 +1,6 @@
 import { expect, test } from 'vitest';
 import { FreezingCluster } from '../../harness/freezing-cluster.ts';
 import { plainReply } from '../../harness/small-client.ts';
-import { runFirstTick } from './first-tick.ts';
-
-test('a node that freezes before its first tick overwrites no newer write', async () => {
-  await expect(runFirstTick(1)).resolves.toBeUndefined();
-});
 
 test('a single node that freezes before its first tick runs commands at once', () => {
   const cluster = new FreezingCluster({ nodeCount: 1 });
