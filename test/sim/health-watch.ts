@@ -28,14 +28,20 @@ export class HealthWatch {
   #flawedAtMicros = 0;
   #lastLeaders: string | undefined;
   #calmSinceMicros = 0;
+  #overloadedUntilMicros = 0;
 
   constructor(options: HealthWatchOptions) {
     this.#options = options;
   }
 
-  /** Since when `look` has found the same leaders, and no fault but a lossy network. */
+  /** Since when `look` has found the same leaders, no overload, and no fault but lost frames. */
   get calmSinceMicros(): number {
-    return this.#calmSinceMicros;
+    return Math.max(this.#calmSinceMicros, this.#overloadedUntilMicros);
+  }
+
+  /** An overload is no fault, and excuses no error. It only delays the ends of waits. */
+  get overloadedUntilMicros(): number {
+    return this.#overloadedUntilMicros;
   }
 
   /** Identifies the leaders of all partitions; undefined if one has none, or two. */
@@ -59,6 +65,10 @@ export class HealthWatch {
     if (!this.#isFlawless) this.#flawedAtMicros = nowMicros;
     if (!this.#hasSameLeaders || !this.wasCalmSince(nowMicros)) this.#calmSinceMicros = nowMicros;
     this.#lastLeaders = this.leaders;
+  }
+
+  overloaded(ms: number): void {
+    this.#overloadedUntilMicros = this.#options.scheduler.nowMicros + ms * 1_000;
   }
 
   linkChanged(): void {

@@ -15,8 +15,6 @@ const settleTicks = 600;
 const answerTicks = 200;
 /** Leases keep expiring, so a replica may lag behind the commits by this many ticks. */
 const lagTicks = 20;
-/** Clients keep writing, so a replica has caught up if it lacks only so many entries. */
-const lagEntries = 20;
 /** No simulated client waits, or stops reading, for as long. */
 const patienceMs = 20_000;
 const stepTicks = 10;
@@ -35,9 +33,16 @@ export async function probe(world: World, advance: (ms: number) => Promise<void>
       await advance(stepTicks * tickMs);
     }
   };
-  await waitUntil(() => areMembersSettled(world), settleTicks);
+  const catchUp = async (): Promise<void> => {
+    await waitUntil(() => areMembersSettled(world), settleTicks);
+    const indexes = committedIndexesOf(world);
+    await waitUntil(() => areMembersSettled(world) && haveApplied(world, indexes), settleTicks);
+  };
+  await catchUp();
   if (areMembersSettled(world)) world.operator.finish();
-  await waitUntil(() => world.isCalm && areMembersSettled(world), settleTicks);
+  await waitUntil(() => world.isCalm, settleTicks);
+  // A node may have found out meanwhile that its disk was rolled back.
+  await catchUp();
   world.logins.settle();
   await waitUntil(() => world.logins.haveAllRecovered, settleTicks);
   world.logins.finish();
@@ -66,10 +71,10 @@ export async function probe(world: World, advance: (ms: number) => Promise<void>
   await waitUntil(() => world.findOpenRequest() === undefined, tickCount + patienceMs / tickMs);
   const hanging = world.findOpenRequest();
   if (world.profile.asyncClientCount > 0) await advance(withdrawalMicrosMax / 1_000);
-  const due = world.groups.map(({ partition, committedIndex }) => ({ partition, committedIndex }));
+  const due = committedIndexesOf(world);
   await advance(lagTicks * tickMs);
   check(hanging === undefined, 'no request hangs', () => `${hanging?.join(' ')}`);
-  for (const { partition, committedIndex } of due) {
+  for (const [partition, committedIndex] of due.entries()) {
     checkMembers(partition, nodes);
     for (const { nodeId, process } of nodes) {
       const replica = process?.partitions?.[partition];
@@ -87,18 +92,26 @@ export async function probe(world: World, advance: (ms: number) => Promise<void>
   world.asyncWaits.settle(stoppedAtMicros);
 }
 
-/** Returns whether exactly the intended members are voters, and all have caught up. */
+/** Returns whether exactly the intended members are the voters of every group. */
 function areMembersSettled({ roster, groups }: World): boolean {
   const nodes = roster.of('joining', 'member');
-  return groups.every(({ partition, committedIndex }) => {
+  return groups.every(({ partition }) => {
     const replicas = nodes.map(({ process }) => process?.partitions?.[partition]);
     const leader = replicas.find((replica) => replica?.ready);
     const { voters = [], outgoing = [], learners = [] } = leader?.raft.configuration ?? {};
     if (voters.length !== nodes.length || outgoing.length + learners.length > 0) return false;
-    return replicas.every(
-      (each) =>
-        each && voters.includes(each.raft.self) && each.appliedIndex + lagEntries >= committedIndex,
-    );
+    return replicas.every((each) => each && voters.includes(each.raft.self));
+  });
+}
+
+function committedIndexesOf({ groups }: World): readonly number[] {
+  return groups.map(({ committedIndex }) => committedIndex);
+}
+
+/** @param indexes one for each partition */
+function haveApplied({ roster }: World, indexes: readonly number[]): boolean {
+  return roster.of('joining', 'member').every(({ process }) => {
+    return indexes.every((index, at) => (process?.partitions?.[at]?.appliedIndex ?? 0) >= index);
   });
 }
 

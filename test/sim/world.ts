@@ -389,7 +389,11 @@ export class World {
       asyncWaits: this.asyncWaits,
       strikeNow: () => this.nemesis.strikeNow(),
       delay: (nodeId, pauseMs) => this.nemesis.delay(nodeId, pauseMs),
-      overload: (nodeId, ms) => this.#node(nodeId).process?.overload(ms),
+      overload: (nodeId, ms) => {
+        this.#trace?.tell(`node ${nodeId} is overloaded for ${ms} ms`);
+        this.health.overloaded(ms);
+        this.#node(nodeId).process?.overload(ms);
+      },
       replies,
       trust: this.#trust,
       port: this.#clientPort(),
@@ -503,7 +507,7 @@ export class World {
     const sinceMicros = this.scheduler.nowMicros;
     const leaders = this.health.leaders;
     this.scheduler.after(cancelMicrosMax, () => {
-      if (request.isAnswered) return;
+      if (request.isAnswered || this.health.overloadedUntilMicros > sinceMicros) return;
       const isSettled =
         this.health.isCommitted && leaders !== undefined && leaders === this.health.leaders;
       if (isSettled && this.health.wasCalmSince(sinceMicros)) this.queues.left(key, owner);
