@@ -6,7 +6,7 @@ import type { Request } from '../execution/request.ts';
 import { leaderLost, NO_LEADER, uncertain } from '../partition/waiter.ts';
 import { nodeOf } from '../raft/types.ts';
 import { type ErrorReply, ownError, type Reply } from '../resp/reply.ts';
-import { retryPolicyOf } from './retry-policy.ts';
+import { type RetryPolicy, retryPolicyOf } from './retry-policy.ts';
 
 /** What became of an attempt to run a request, on this node or another, whose answer was lost. */
 export type Fate =
@@ -45,7 +45,7 @@ export function settleLost(
     const { mutates, idempotent } = retryPolicyOf(request.work, context.commands);
     const last = mutates && idempotent && fate.kind === 'unknown' ? lastPlainWrites : lastWrites;
     const isOvertaken = at < (last.get(request.chain) ?? 0);
-    if (!request.isAnswered) settle(context, request, fate, { isOvertaken, idempotent });
+    if (!request.isAnswered) settle(context, request, fate, { isOvertaken, idempotent, mutates });
   }
 }
 
@@ -71,7 +71,7 @@ function settle(
   context: PartitionContext,
   request: Request,
   fate: Fate,
-  { isOvertaken, idempotent }: { readonly isOvertaken: boolean; readonly idempotent: boolean },
+  { isOvertaken, idempotent, mutates }: RetryPolicy & { readonly isOvertaken: boolean },
 ): void {
   switch (fate.kind) {
     case 'ran':
@@ -81,8 +81,9 @@ function settle(
       if (fate.reply !== undefined) return request.finish(fate.reply);
       return fail(context, request, leaderLost);
     case 'unknown':
-      if (idempotent && !isOvertaken) return repeat(request);
+      if (mutates && !request.mayHaveRun) request.addFirstStep(doubtError);
       request.mayHaveRun = true;
+      if (idempotent && !isOvertaken) return request.queue();
       if (request.mayWait) return refuse(context, request, UNBLOCKED);
       return fail(context, request, leaderLost);
     default:
@@ -91,19 +92,12 @@ function settle(
 }
 
 /**
- * Queues an idempotent request again, although its first attempt may have taken effect. Suppose
- * that this attempt has acquired a lock, and the leader then drops the second one as late. `LATE`
- * would tell the client that it holds nothing, so every error becomes `UNCERTAIN`.
+ * Suppose that a lost attempt has acquired a lock, and the leader then drops the second attempt as
+ * late. `LATE` would tell the client that it holds nothing, so every error becomes `UNCERTAIN`.
  */
-function repeat(request: Request): void {
-  if (!request.mayHaveRun) {
-    request.addFirstStep((reply, next) => {
-      const deniesEffect = reply.kind === 'error' && reply.reason !== 'uncertain';
-      next(deniesEffect ? uncertain(leaderLost) : reply);
-    });
-  }
-  request.mayHaveRun = true;
-  request.queue();
+function doubtError(reply: Reply, next: (reply: Reply) => void): void {
+  const deniesEffect = reply.kind === 'error' && reply.reason !== 'uncertain';
+  next(deniesEffect ? uncertain(leaderLost) : reply);
 }
 
 /** Answers with the error that says whether the request may have taken effect. */

@@ -301,6 +301,21 @@ test('after a snapshot, writes are uncertain, and no read runs again after one o
   expect(outcomes.map(plainReply)).toEqual([down, uncertain, null]);
 });
 
+test('after a snapshot, a deposed leader repeats a read, and passes on its error', () => {
+  const { cluster } = start();
+  ask(cluster, 'SET k old');
+  cluster.isolate(1);
+  cluster.node(1).open().say('SET k new');
+  const read = cluster.node(1).open().say('HGET k field');
+  cluster.run(1_500);
+  const partition = cluster.node(1).partition(1);
+  const { appliedIndex: index, appliedTerm: term, appliedTimeMs: timeMs } = partition;
+  partition.replaceCommitted(partition.keyspace.committed, { index, term, timeMs });
+  cluster.heal();
+  cluster.run(2_000);
+  expect(plainReply(read)).toMatch(/^WRONGTYPE /);
+});
+
 test('a request that times out behind one without a deadline is fenced off', () => {
   const { cluster, client } = start();
   cluster.node(2).open().say('BLPOP list 0');
