@@ -24,7 +24,6 @@ import { decodeEffects, type Effect } from '../keyspace/effect.ts';
 import type { RunningNode } from '../node/node.ts';
 import type { Partition } from '../partition/partition.ts';
 import { allCommands } from '../policies/hooks.ts';
-import type { Worker } from '../scheduler/work-queue.ts';
 import { replaceFile } from '../store/replace-file.ts';
 
 /**
@@ -213,24 +212,19 @@ export async function followUsers(
   services: ConnectionServices,
   options: UsersAtStart,
 ): Promise<void> {
-  const { server, registry, turn } = services;
+  const { server, registry } = services;
   const { users } = server;
   options.watch.readNow();
   await waitForUsers(node, services, options, () => {
     if (!options.loadsFile) warnOfDifferences(users, options.log);
   });
-  const worker: Worker = {
-    isQueued: false,
-    work: () => {
-      for (const session of registry.all()) {
-        if (users.isLoggedOut(session)) session.connection.closeAfterReply();
-      }
-      users.forgetChanges();
-    },
-  };
   users.forgetChanges();
-  // Messages flow even while an overload stops all commands, so this must not wait among those.
-  users.onChange = () => turn.deliveries.add(worker);
+  // This can't wait in a queue, because another queue would run commands or send messages first.
+  users.onChange = () => {
+    for (const session of registry.all())
+      if (users.isLoggedOut(session)) session.connection.revoke();
+    users.forgetChanges();
+  };
   storeFirstUsers(users, node, options);
 }
 
@@ -263,7 +257,7 @@ async function waitForUsers(
         users.follow(meta.keyspace.committed);
         // The new users may require a password, or include the one that a certificate names.
         for (const { passwordHash, connection } of registry.all()) {
-          if (passwordHash === '' && users.revision !== firstRevision) connection.closeAfterReply();
+          if (passwordHash === '' && users.revision !== firstRevision) connection.revoke();
         }
         users.isCurrent = true;
         onCurrent();

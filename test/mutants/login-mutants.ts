@@ -35,8 +35,8 @@ export const loginMutants: readonly Mutant[] = [
   {
     ...mutant('overloaded-subscriber', 'an overloaded node keeps a revoked subscriber', {
       file: 'src/server/users.ts',
-      from: 'turn.deliveries.add(worker)',
-      to: 'turn.enqueue(worker)',
+      from: 'session.connection.revoke();',
+      to: 'services.turn.enqueue({ work: () => session.connection.revoke() });',
     }),
     profile: { ...profile, faults: [], overloadClientCount: 3 },
   },

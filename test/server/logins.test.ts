@@ -5,6 +5,7 @@ import { followUsers, UsersFileWatch } from '../../src/server/users.ts';
 import { type Client, shownReply } from '../harness/small-client.ts';
 import { SmallCluster } from '../harness/small-cluster.ts';
 import type { SmallNode } from '../harness/small-node.ts';
+import { take } from '../routing/wire.ts';
 
 const ask = (client: Client, line: string) => shownReply(client.ask(...line.split(' ')));
 
@@ -62,7 +63,7 @@ test.each([
   expect(client.isOpen).toBe(stays);
 });
 
-test('an overloaded node stops the messages of a subscriber that has lost its channel', async () => {
+test('an overloaded node closes a subscriber that has lost its channel', async () => {
   const { cluster, admin, node } = open();
   const following = follow(node);
   cluster.run(500);
@@ -74,6 +75,26 @@ test('an overloaded node stops the messages of a subscriber that has lost its ch
   ask(admin, 'ACL SETUSER app resetchannels');
   cluster.run(500);
   expect(client.isOpen).toBe(false);
+});
+
+test('a deleted user gets no message after a half-close', async () => {
+  const { cluster, admin, node } = open();
+  const following = follow(node);
+  cluster.run(500);
+  await following;
+  const client = node.open();
+  ask(client, 'AUTH app old');
+  ask(client, 'SUBSCRIBE news:a');
+  client.stopReading();
+  ask(admin, 'PUBLISH news:a public');
+  cluster.run(100);
+  client.connection.endInput();
+  ask(admin, 'ACL DELUSER app');
+  ask(admin, 'PUBLISH news:a secret');
+  cluster.run(500);
+  client.read();
+  cluster.run(500);
+  expect(take(client).match(/public|secret/g)).toEqual(['public']);
 });
 
 test.each(['DELUSER app', 'SETUSER app <old >new'])(
