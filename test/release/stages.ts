@@ -180,7 +180,7 @@ const searches: readonly Omit<Stage, 'isGate'>[] = [
       [
         [`--seeds=${Math.max(shortSeedCountMin, Math.ceil(100 * minutes))}`, '--every-invariant'],
         [`--seeds=${Math.max(6, Math.ceil(2 * minutes))}`, '--long'],
-        [`--seeds=${Math.ceil(2 * minutes)}`, '--partial'],
+        [`--seeds=${Math.max(6, Math.ceil(2 * minutes))}`, '--partial', '--every-invariant'],
       ].map((flags) => program('sim', '--jobs=2', '--keep-going', ...flags)),
   },
   {

@@ -249,7 +249,7 @@ export class FindingChecker {
     const isOther = ({ lease }: Version): boolean =>
       lease !== undefined && stringsOf(lease).some((each) => !owners.includes(each));
     const hasSuccessor = versions.slice(at + 1).some(isOther);
-    check(hasSuccessor || !finding.isOverlap, 'an overlap had a second holder', describe);
+    if (finding.isOverlap) check(hasSuccessor, 'an overlap had a second holder', describe);
 
     const commands = this.#findCauses(finding, owners, appendedAtMicros);
     const requests = commands.map(({ request }) => request);

@@ -16,6 +16,7 @@ function probeWithLag(lagTicks: number, openRequest?: readonly string[]): Promis
     pipelines: { finish: () => undefined },
     probeKeys: () => [],
     findOpenRequest: () => openRequest,
+    isCalm: true,
     stopClients: () => undefined,
     scheduler: { nowMicros: 0 },
     logins: new LoginChecker(() => 0),

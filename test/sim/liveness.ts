@@ -41,10 +41,11 @@ export async function probe(world: World, advance: (ms: number) => Promise<void>
   await catchUp();
   if (areMembersSettled(world)) world.operator.finish();
   await waitUntil(() => world.isCalm, settleTicks);
+  check(world.isCalm, 'progress after faults end', () => 'links or leaders keep changing');
   // A node may have found out meanwhile that its disk was rolled back.
   await catchUp();
   world.logins.settle();
-  await waitUntil(() => world.logins.haveAllRecovered, settleTicks);
+  await waitUntil(() => world.logins.haveAllRecovered, tickCount + answerTicks);
   world.logins.finish();
   world.stopClients();
   const stoppedAtMicros = world.scheduler.nowMicros;

@@ -1,9 +1,9 @@
 import { describeUser } from '../../src/commands/users/user.ts';
 import { userDb } from '../../src/commands/users/users.ts';
 import type { AppliedEffect } from '../../src/keyspace/effect.ts';
-import type { Reply } from '../../src/resp/reply.ts';
+import type { ErrorReply, Reply } from '../../src/resp/reply.ts';
 import { firstRules, passwordRule, type Rules, vault } from './sim-users.ts';
-import { check } from './violation.ts';
+import { check, couldFail, Violation } from './violation.ts';
 
 /** Without a password, a client doesn't log in, and is `default`. */
 export interface Credentials {
@@ -37,6 +37,10 @@ interface Version {
   readonly committedAtMicros: number;
   readonly rules: Rules;
 }
+
+const setupSucceeds = 'a setup command gets no transient error';
+const needsLogin = 'no client gets data without a login';
+const needsPermission = 'no client gets data without the permission';
 
 const grants = { key: ['~*', `~${vault.prefix}*`], channel: ['&*', `&${vault.channel}`] };
 
@@ -112,10 +116,18 @@ export class LoginChecker {
 
   /** Libraries never repeat a setup command on the same connection. */
   setUp(args: readonly string[], reply: Reply): void {
-    const isFinal = reply.kind !== 'error' || isDenial(reply);
-    check(isFinal, 'a setup command gets no transient error', () => {
-      return `${args.join(' ')} got ${JSON.stringify(reply)}`;
-    });
+    if (reply.kind !== 'error' || isDenial(reply)) return;
+    throw new Violation(setupSucceeds, `${args.join(' ')} got ${reply.text}`);
+  }
+
+  /** A client connects to a node that doesn't know the users yet. */
+  connectsEarly(): void {
+    couldFail(setupSucceeds);
+  }
+
+  /** A server without the checks would have sent data instead of this error. */
+  denied({ text }: ErrorReply): void {
+    couldFail(text.startsWith('NOPERM ') ? needsPermission : needsLogin);
   }
 
   /** Checks the reply to ACL WHOAMI or CLIENT GETNAME. */
@@ -137,9 +149,9 @@ export class LoginChecker {
       allowedBy(atLogin, mayLogIn) &&
       (password === undefined || allowedBy(atRequest, (words) => words.includes(secret)));
     const details = (): string => `${describe()}, as ${JSON.stringify(access)}`;
-    check(isLoggedIn, 'no client gets data without a login', details);
+    if (!isLoggedIn) throw new Violation(needsLogin, details());
     const mayRead = (words: readonly string[]) => grants[kind].some((each) => words.includes(each));
-    check(allowedBy(atRequest, mayRead), 'no client gets data without the permission', details);
+    if (!allowedBy(atRequest, mayRead)) throw new Violation(needsPermission, details());
   }
 
   /** Starts the time in which every client must complete a round. */

@@ -208,6 +208,7 @@ class LibraryConnection {
     const starting = nodes().filter(({ process }) => process?.knowsUsers !== true);
     const node = prng.pick(starting.length > 0 && !prng.oneIn(16) ? starting : nodes());
     this.#connection.connect(node.nodeId);
+    if (node.process?.isListening && !node.process.knowsUsers) checker.connectsEarly();
     this.#atLogin = admin.snapshot();
     const setup = this.#setupCommands();
     for (const args of setup) {

@@ -1,5 +1,5 @@
 import { parseArgs } from 'node:util';
-import { type Focus, focuses, type ProfileOptions } from './profile.ts';
+import { type Focus, focuses, needsPeers, type ProfileOptions } from './profile.ts';
 
 export interface SimOptions {
   /** The first seed to run. */
@@ -82,9 +82,12 @@ export function parseOptions(args: readonly string[]): SimOptions {
   if (roundTripsMs && (values.nodes === '1' || seeds === 0)) {
     throw new RangeError('--latency needs 3 or 5 nodes, and at least one seed');
   }
-  if (values.partial && values.nodes === '1') throw new RangeError('--partial needs 3 or 5 nodes');
   const [focus, otherFocus] = focuses.filter((name) => values[name]);
   if (otherFocus !== undefined) throw new RangeError(`--${focus} excludes --${otherFocus}`);
+  const nodes = numberOf(values.nodes, 'nodes');
+  if (nodes !== undefined && ![1, 3, 5].includes(nodes))
+    throw new RangeError('--nodes is 1, 3 or 5');
+  if (nodes === 1 && needsPeers(focus)) throw new RangeError(`--${focus} needs 3 or 5 nodes`);
   const seconds = numberOf(values.seconds, 'seconds');
   const isUnbounded = seeds === undefined && seconds === undefined;
   if (values.cover && !isUnbounded) throw new RangeError('--cover decides how many seeds run');
@@ -93,7 +96,7 @@ export function parseOptions(args: readonly string[]): SimOptions {
     seed: seed ?? Math.floor(Math.random() * seedsDrawnFrom),
     seeds: seeds ?? (one ? 1 : unlimited),
     seconds: seconds ?? (seed === undefined && seeds === undefined ? 60 : unlimited),
-    nodes: numberOf(values.nodes, 'nodes'),
+    nodes,
     long: values.long,
     focus,
     cover: values.cover,

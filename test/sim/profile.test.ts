@@ -57,6 +57,10 @@ test.each([[[]], [['--long', '--nodes', '5']], [['--late-locks']]])(
   },
 );
 
-test('two subjects at once are refused', () => {
-  expect(() => parseOptions(['--redlock', '--partial'])).toThrow('--redlock excludes --partial');
+test.each([
+  ['--redlock --partial', '--redlock excludes --partial'],
+  ['--redlock --nodes 1', '--redlock needs 3 or 5 nodes'],
+  ['--nodes 0', '--nodes is 1, 3 or 5'],
+])('%s is refused', (flags, message) => {
+  expect(() => parseOptions(flags.split(' '))).toThrow(message);
 });

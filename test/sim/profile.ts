@@ -242,9 +242,12 @@ export function hasRedlockPort({ upgradeAtMs }: Pick<Profile, 'upgradeAtMs'>): b
   return upgradeAtMs === 0;
 }
 
+export function needsPeers(focus: Focus | undefined): boolean {
+  return focus === 'redlock' || focus === 'partial' || focus === 'late-locks';
+}
+
 function drawGeneral(prng: Prng, { focus, isLong, ...options }: ProfileOptions): Profile {
-  const needsPeers = focus === 'redlock' || focus === 'partial' || focus === 'late-locks';
-  const nodeCount = options.nodeCount ?? prng.pick([needsPeers ? 5 : 1, 3, 3, 3, 5]);
+  const nodeCount = options.nodeCount ?? prng.pick([needsPeers(focus) ? 5 : 1, 3, 3, 3, 5]);
   const pace = isLong ? drawLongPace(prng) : drawShortPace(prng);
   // A short run has time for only a few faults, so some runs repeat a few kinds.
   const faultsOneIn = isLong ? 2 : prng.pick([2, 4, 6]);

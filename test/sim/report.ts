@@ -25,10 +25,13 @@ export async function reportFailure(
 ): Promise<void> {
   if (!options.trace) {
     const keys = violation?.keys ?? [];
+    const [client] = /client \d+ /.exec(violation?.message ?? '') ?? [];
+    const isRelated = (line: string): boolean =>
+      (client !== undefined && line.includes(client)) ||
+      wordsOf(line).some((word) => keys.includes(word));
     const lines: string[] = [];
     const trace: OnTrace = (line, isRoutine) => {
-      if (isRoutine && keys.length > 0 && !wordsOf(line).some((word) => keys.includes(word)))
-        return;
+      if (isRoutine && keys.length > 0 && !isRelated(line)) return;
       lines.push(line);
       if (lines.length > 2 * tracedLines) lines.splice(0, tracedLines);
     };

@@ -224,8 +224,23 @@ function resultOf(seed: number, world: World, violation: BrokenInvariant | undef
     absurdClockTokens: world.tokens.unflooredCount,
   };
   const gaps = gapsOf(counts, groups.length);
-  const tested = new Set(testedInvariants);
+  const tested = testedIn(counts, profile);
   return { seed, hash: scheduler.hash, profile, counts, faultsByKind, violation, tested, gaps };
+}
+
+/** Leaves out the invariants whose checks pass without any effort of the server in this run. */
+function testedIn({ faults, memberChanges }: RunCounts, profile: Profile): Set<Invariant> {
+  const tested = new Set(testedInvariants);
+  if (faults === 0) {
+    tested.delete('progress after faults end');
+    tested.delete('replicas catch up after faults end');
+    tested.delete('a client that logs in works again after faults end');
+  }
+  if (memberChanges === 0) tested.delete('membership changes complete');
+  // A single node never drops a late command.
+  if (profile.nodeCount === 1)
+    tested.delete('a client that waits gets no LATE within four seconds');
+  return tested;
 }
 
 /** Returns the events that are missing. Without them, a run proves nothing. */

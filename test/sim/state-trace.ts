@@ -8,7 +8,7 @@ import type { Scheduler } from './scheduler.ts';
  * Receives a line of a trace.
  *
  * @param isRoutine true for a reply, a commit or a replica's progress; false for a fault, a new
- *   leader or a node's log line, which concern every key
+ *   leader, a change of the members or users, or a node's log line, which concern every key
  */
 export type OnTrace = (line: string, isRoutine: boolean) => void;
 
@@ -39,7 +39,7 @@ export class StateTrace {
       return `${effect.kind} ${key} ${value} token ${token} until ${expiresAtMs}`;
     });
     const place = `partition ${partition} commits ${entry.index}/${entry.term}`;
-    this.tell(`${place} at log time ${entry.timeMs}: ${what.join(', ')}`, true);
+    this.tell(`${place} at log time ${entry.timeMs}: ${what.join(', ')}`, partition !== 0);
   }
 
   /** Prints the state of a replica if it has changed since the last call. */

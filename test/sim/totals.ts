@@ -41,7 +41,7 @@ export class Totals {
 
   /** Whether a run had all required kinds of events, and the runs tested enough invariants. */
   get proves(): boolean {
-    return this.#provingCount > 0 && this.#missingInvariants().length === 0;
+    return !this.#provesNothing && this.#missingInvariants().length === 0;
   }
 
   /** @param cpuMs the total CPU time */
@@ -65,7 +65,7 @@ export class Totals {
       const gaps = [...this.#gaps].map(([gap, count]) => `${gap} in ${count}`).join(', ');
       lines.push(`${this.#provingCount} seeds prove something; ${gaps}`);
     }
-    if (this.#provingCount === 0) lines.push('THIS RUN PROVES NOTHING');
+    if (this.#provesNothing) lines.push('THIS RUN PROVES NOTHING');
     for (const invariant of this.#missingInvariants()) lines.push(`NEVER TESTED: ${invariant}`);
     return lines.join('\n');
   }
@@ -78,6 +78,11 @@ export class Totals {
     if (this.#seedCount === 1) return [summary];
     const table = rows.map(([invariant, count]) => `${`${count}`.padStart(7)}  ${invariant}`);
     return ['  seeds  invariant that could have failed in them', ...table, summary];
+  }
+
+  /** A single seed only repeats a run, and a short one often lacks some kind of event. */
+  get #provesNothing(): boolean {
+    return this.#provingCount === 0 && this.#seedCount !== 1;
   }
 
   #missingInvariants(): readonly Invariant[] {

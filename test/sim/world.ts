@@ -476,11 +476,13 @@ export class World {
     this.#trace?.tell(describe(), true);
     this.late.written(sent, reply);
     this.asyncWaits.written(args, reply);
+    if (reply.kind === 'error' && isDenial(reply) && this.logins.has(id)) {
+      return this.logins.denied(reply);
+    }
     if (reply.kind !== 'error' && testedInvariants.has(givesNoError)) return;
     // A request may wait in its socket long before the node reads it.
     if (!this.health.wasFlawlessSince(sent.arrivesAtMicros)) return;
-    const isLogin = isDenial(reply) && this.logins.has(id);
-    if (isLogin || isRefusal(args, reply) || this.late.followsHangUp(sent, reply)) return;
+    if (isRefusal(args, reply) || this.late.followsHangUp(sent, reply)) return;
     check(reply.kind !== 'error', givesNoError, describe);
   }
 
