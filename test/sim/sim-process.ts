@@ -268,6 +268,11 @@ export class SimProcess implements DiskUser {
     };
     const connection = new Connection(socket, origin, this.#services);
     this.#sockets.set(connection.session, socket);
+    const revoke = connection.revoke.bind(connection);
+    connection.revoke = () => {
+      socket.dismissed();
+      revoke();
+    };
     return connection;
   }
 
@@ -404,6 +409,11 @@ export class SimProcess implements DiskUser {
     const loginFailed = observer.loginFailed.bind(observer);
     observer.loginFailed = (session: Session, count) => {
       loginFailed(session, count);
+      this.#sockets.get(session)?.dismissed();
+    };
+    const hungUp = observer.hungUp.bind(observer);
+    observer.hungUp = (session: Session, reason) => {
+      hungUp(session, reason);
       this.#sockets.get(session)?.dismissed();
     };
     observer.micros = () => 0;

@@ -271,7 +271,7 @@ export class SimSocket implements Socket {
     return this.#isDismissed;
   }
 
-  /** The node has its own reason to run no more requests, such as a wrong password. */
+  /** The node has its own reason to run no more requests, such as a wrong or revoked password. */
   dismissed(): void {
     this.#isDismissed = true;
   }
