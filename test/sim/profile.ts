@@ -333,7 +333,13 @@ function fieldsOf(focus: Focus, drawn: Profile): ProfileFields {
         thinkMs: 5 * drawn.thinkMs,
         network: { delayMicrosMax: 3_000, ...reliableFrames },
         connectionLimits: {},
-        knobs: { expirationsPerTurnMax: 1_000, appendsInFlightMax: 64, appendBytesMax: 2 ** 20 },
+        knobs: {
+          expirationsPerTurnMax: 1_000,
+          appendsInFlightMax: 64,
+          appendBytesMax: 2 ** 20,
+          // With a new segment in each turn, a slow disk would seem five times as slow.
+          segmentBytes: 2 ** 18,
+        },
       };
   }
 }
