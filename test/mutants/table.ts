@@ -84,13 +84,18 @@ const heading = '## Mutants';
 const introduction = `
 \`npm run mutants\` reintroduces bugs from each class that real consensus systems have shipped,
 one at a time. It searches for the first seed at which the mutant violates an invariant and
-the original code doesn't. A mutant is an exact replacement in the compiled code of one
+the original code doesn't. The simulator runs the original until 30 simulated seconds after
+the violation. A mutant is an exact replacement in the compiled code of one
 process; \`src/\` contains no switches for it. The command fails if a mutant survives, or if
 the code that it replaces has changed. Mutants are caught by the simulator (\`test/sim\`), or
 by random runs of the Raft core (\`test/sim/core\`) or of routing where the table says "alone".
 \`npm run mutants -- --only B4 --seed N\` repeats a row, and \`npm run mutants -- --write\`
-updates this section. The tests in \`test/mutants\` also search for mutants that break a single
+updates this section. With \`--rules\`, the command searches for the mutants that break a single
 rule. All mutants are in \`test/mutants/*-mutants.ts\`.
+
+A mutant of the simulator never names a seed, because any change gives that seed another run.
+Its \`profile\` names the faults and clients that the bug needs. A race that new seeds don't
+reach within minutes gets a scripted story in \`test/mutants/stories.ts\` instead.
 `;
 
 /** Returns the page with an updated section about mutants, which is added at the end if missing. */
