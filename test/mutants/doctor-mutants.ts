@@ -117,14 +117,17 @@ export const doctorMutants: readonly Mutant[] = [
     from: 'next !== undefined && hasOneHolder',
     to: 'true',
   }),
-  mutant(
-    'failover-reported',
-    'a request that a failover has delayed is reported',
-    {
-      file: reporter,
-      from: 'this.#hasArrivedInTime(lapse) || this.#mayBeDelayed(lapse)',
-      to: 'false',
-    },
-    3,
-  ),
+  {
+    ...mutant(
+      'failover-reported',
+      'a request that a failover has delayed is reported',
+      {
+        file: reporter,
+        from: 'this.#hasArrivedInTime(lapse) || this.#mayBeDelayed(lapse)',
+        to: 'false',
+      },
+      3,
+    ),
+    profile: { faults: ['pause', 'one-way'], faultEveryMs: 1_000, thinkMs: 150 },
+  },
 ];

@@ -1,3 +1,4 @@
+import { noClients } from '../sim/profile.ts';
 import type { Edit, Mutant } from './mutant.ts';
 
 const pauses = 'src/policies/late/pauses.ts';
@@ -11,9 +12,13 @@ function compared(name: string, breaks: string, seed: number, edit: Edit, style 
   return { name, breaks, seed, edits: [edit], catcher: 'comparison', client: `delayed ${style}` };
 }
 
-/** The simulator has to find these, also during crashes and partitions. */
+/** The simulator finds these with `LateClient`. */
 function simulated(name: string, breaks: string, edit: Edit): Mutant {
-  return { name, breaks, edits: [edit], nodes: 3, profile: { lateClientCount: 2 } };
+  const clients = { ...noClients, clientCount: 0, lateClientCount: 2 };
+  // These clients cause their own pauses and stalls. Other faults would excuse the server.
+  const faults = { faults: ['pause', 'one-way'], faultEveryMs: 60_000, safetyMs: 60_000 } as const;
+  const profile = { ...clients, ...faults, partitionCount: 1 };
+  return { name, breaks, edits: [edit], nodes: 3, profile };
 }
 
 /** The simulator finds these with `LateLockClient`. */
