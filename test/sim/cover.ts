@@ -95,8 +95,10 @@ type CoveringResult = Pick<RunResult, 'profile' | 'counts' | 'faultsByKind' | 'g
 
 function likelyFeatures(profile: Profile): readonly string[] {
   const strikesPerKind = profile.safetyMs / profile.faultEveryMs / profile.faults.length;
+  // The operator keeps three members, and a short run rarely has time to add a fourth first.
+  const faults = profile.faults.filter((kind) => kind !== 'remove' || profile.nodeCount > 3);
   return [
-    ...(strikesPerKind >= 2 ? profile.faults : []),
+    ...(strikesPerKind >= 2 ? faults : []),
     ...(profile.hasSickParts ? sicknessKinds.map((kind) => `sick:${kind}`) : []),
     ...clientsOf(profile),
     ...settingsOf(profile),
