@@ -85,9 +85,12 @@ export class HeartbeatClient {
 
   /** The node must close the connection, which ends the lock, unless it is disturbed itself. */
   #die(tenure: Tenure): void {
-    const { port, drift } = this.#options;
+    const { port, drift, scheduler } = this.#options;
     tenure.isAlive = false;
-    this.#after(tenure, Math.ceil(tenure.ttlMs / (1 - drift)) + noticeMs, () => {
+    // After a reply, the connection waits for its turn to read on. An overload prolongs that wait,
+    // and the node counts no silence meanwhile, because a heartbeat may be among the unread bytes.
+    const unreadMs = Math.max(0, port.overloadedUntilMicros() - scheduler.nowMicros) / 1_000;
+    this.#after(tenure, Math.ceil(unreadMs + tenure.ttlMs / (1 - drift)) + noticeMs, () => {
       const { nodeId = 0 } = this.#connection;
       if (port.wasHealthySince(nodeId, tenure.activeAtMicros)) {
         throw new Violation(

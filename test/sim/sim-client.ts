@@ -42,6 +42,8 @@ export interface ClientPort {
   findPausedMicros(nodeId: number, sinceMicros: number): number | undefined;
   /** Returns whether all nodes and the network have been free of faults since `sinceMicros`. */
   wasFlawlessSince(sinceMicros: number): boolean;
+  /** Returns when the latest overload of any node ends. */
+  overloadedUntilMicros(): number;
   /** Reports that a client has disconnected while it waited for a lock. */
   leftQueue(key: string, owner: string, request: SentRequest): void;
 }

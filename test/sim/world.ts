@@ -461,6 +461,7 @@ export class World {
       wasHealthySince: (nodeId, since) => this.health.wasHealthySince(this.#node(nodeId), since),
       findPausedMicros: (nodeId, since) => this.health.findPausedMicros(this.#node(nodeId), since),
       wasFlawlessSince: (sinceMicros) => this.health.wasFlawlessSince(sinceMicros),
+      overloadedUntilMicros: () => this.health.overloadedUntilMicros,
       leftQueue: (key, owner, request) => this.#checkLeft(key, owner, request),
     };
   }
