@@ -39,8 +39,11 @@ export async function probe(world: World, advance: (ms: number) => Promise<void>
     await waitUntil(() => areMembersSettled(world) && haveApplied(world, indexes), settleTicks);
   };
   await catchUp();
-  if (areMembersSettled(world)) world.operator.finish();
-  await waitUntil(() => world.isCalm, settleTicks);
+  await waitUntil(() => {
+    // The timer of a crash can restart a node that the operator has removed and stopped since.
+    if (areMembersSettled(world)) world.operator.finish();
+    return world.isCalm;
+  }, settleTicks);
   check(world.isCalm, 'progress after faults end', () => 'links or leaders keep changing');
   // A node may have found out meanwhile that its disk was rolled back.
   await catchUp();
