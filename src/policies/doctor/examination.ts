@@ -455,6 +455,7 @@ export class Examination {
       const lease = keyspace.findStored(db, key);
       const reading = { token: lease?.token ?? 0, atMs: keyspace.nowMs };
       state.recent.noteReading(this.#work.caller, key, reading);
+      if (lease === undefined) state.recent.noteMiss(this.sender, key);
       if (state.lapses.find(key) !== undefined) this.#examineCheck({ db, key }, lease);
     }
   }

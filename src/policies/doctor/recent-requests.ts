@@ -34,6 +34,7 @@ export class RecentRequests {
   /** The last key that each process was refused. */
   readonly #refusals: RecentMap<ByteString, { key: ByteString; atMs: number }>;
   readonly #checkers: RecentMap<ByteString, true>;
+  readonly #misses: RecentMap<ByteString, true>;
   readonly #marks: RecentMap<number, LeaseMark>;
   /** The tokens of the strings that were stored with IFEQ, or after WATCH. */
   readonly #compared: RecentMap<number, true>;
@@ -44,6 +45,7 @@ export class RecentRequests {
     this.#readings = new RecentMap(countMax);
     this.#refusals = new RecentMap(countMax);
     this.#checkers = new RecentMap(countMax);
+    this.#misses = new RecentMap(countMax);
     this.#marks = new RecentMap(countMax);
     this.#compared = new RecentMap(countMax);
   }
@@ -71,6 +73,16 @@ export class RecentRequests {
 
   isChecker(client: Client, key: ByteString): boolean {
     return this.#checkers.find(idOfChecker(client, key)) !== undefined;
+  }
+
+  /** Records that one of the client's connections has read the key, and found it free. */
+  noteMiss(client: Client, key: ByteString): void {
+    if (key.length <= limits.lockBytesMax)
+      this.#misses.set(idOfMiss(client, key), true, weightOf(key));
+  }
+
+  hasMissed(client: Client, key: ByteString): boolean {
+    return this.#misses.find(idOfMiss(client, key)) !== undefined;
   }
 
   noteRefusal(caller: Holder, key: ByteString, atMs: number): void {
@@ -136,6 +148,10 @@ function idOfProcess({ name, peerAddress }: Holder): ByteString {
 
 function idOfReading(reader: Holder, key: ByteString): ByteString {
   return `${idOfProcess(reader)} ${key}`;
+}
+
+function idOfMiss({ host, name }: Client, key: ByteString): ByteString {
+  return `${host} ${name} ${key}`;
 }
 
 function idOfChecker({ host, name }: Client, key: ByteString): ByteString {
