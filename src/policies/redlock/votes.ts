@@ -119,9 +119,13 @@ export function hasVote(votes: RedlockVotes, { nodeId, nowMs }: Arrival): boolea
   return isLive(findVote(votes, nodeId)?.level ?? NO_HOLD, nowMs);
 }
 
-/** Returns whether the owner has released its lease, but not through this node. */
-export function awaitsRelease(votes: RedlockVotes, { nodeId }: Arrival): boolean {
-  return votes.isReleased && findVote(votes, nodeId)?.hasReleased !== true;
+/** Returns whether a release through this node succeeds, although the lease has ended. */
+export function awaitsRelease(votes: RedlockVotes, arrival: Arrival): boolean {
+  if (votes.isReleased) return !hasReleasedThrough(votes, arrival);
+  // Node 3 has missed an extension, so the release through node 1 has left only node 3's expiry.
+  // That has passed, and the list still needs the reply of node 2. Without an earlier release, the
+  // owner may have one address, and must learn that its lease has expired.
+  return releaseCountOf(votes) > 0 && hasVote(votes, arrival);
 }
 
 /**
@@ -129,8 +133,8 @@ export function awaitsRelease(votes: RedlockVotes, { nodeId }: Arrival): boolean
  * the requests through one node arrive in order. A client with one address releases only once.
  */
 export function mayBeOutdated(votes: RedlockVotes, arrival: Arrival): boolean {
-  if (!votes.isList || !awaitsRelease(votes, arrival)) return false;
-  return votes.nodes.filter(({ hasReleased }) => hasReleased).length > 1;
+  if (!votes.isList || isHold(votes.lease)) return false;
+  return releaseCountOf(votes) > 1 && !hasReleasedThrough(votes, arrival);
 }
 
 /**
@@ -240,6 +244,14 @@ function valueAtRank(values: readonly number[], rank: number): number {
 
 function hasOtherVote({ nodes }: RedlockVotes, { nodeId, nowMs }: Arrival): boolean {
   return nodes.some((vote) => vote.nodeId !== nodeId && isLive(vote.level, nowMs));
+}
+
+function hasReleasedThrough(votes: RedlockVotes, { nodeId }: Arrival): boolean {
+  return findVote(votes, nodeId)?.hasReleased === true;
+}
+
+function releaseCountOf({ nodes }: RedlockVotes): number {
+  return nodes.filter(({ hasReleased }) => hasReleased).length;
 }
 
 function isLive(level: Level, nowMs: number): boolean {

@@ -74,6 +74,14 @@ describe('a client with one address', () => {
     release([3]);
     expect(holder()).toBe(expected);
   });
+
+  test('learns from its release that its shortened lease has expired', () => {
+    const { cluster, acquire, extend, release } = start();
+    acquire([1, 2]);
+    extend([2], 100);
+    cluster.run(500);
+    expect(release([1])).toEqual([0]);
+  });
 });
 
 describe('a request that leaves the lease alone', () => {
@@ -155,6 +163,40 @@ describe('after a list has released through two nodes', () => {
     const script = ifOwner("redis.call('get', KEYS[2]) return redis.call('del', KEYS[1])");
     expect(run([3], script)).toEqual([1]);
     expect(keyspace.renew).toHaveReturnedWith(true);
+  });
+});
+
+describe("after a lease has expired between a list's releases", () => {
+  /** The last node misses the extension, so the first release leaves only that node's expiry. */
+  function startAfterExpiry(ids = [1, 2, 3]) {
+    const voting = start(ids.length);
+    voting.acquire(ids, { ttlMs: 300 });
+    voting.extend(ids.slice(0, (ids.length + 1) / 2));
+    expect([voting.release([1]), voting.holder()]).toEqual([[1], owner]);
+    voting.cluster.run(500);
+    expect(voting.holder()).toBe(null);
+    return voting;
+  }
+
+  test("a release succeeds once through a node with a vote, and spares a rival's lease", () => {
+    const { acquire, release, holder } = startAfterExpiry();
+    acquire([1, 2], { value: rival });
+    expect([release([2, 2, 1]), holder()]).toEqual([[1, 0, 0], rival]);
+  });
+
+  test('a release fails through a node whose vote has expired', () => {
+    expect(startAfterExpiry([1, 2, 3, 4, 5]).release([4, 2, 3, 5])).toEqual([0, 1, 1, 0]);
+  });
+
+  test('an extension fails through a node with a vote', () => {
+    const { extend, holder } = startAfterExpiry();
+    expect([extend([2]), holder()]).toEqual([[0], null]);
+  });
+
+  test('the second release makes an acquisition through the third node late', () => {
+    const { acquire, release, holder } = startAfterExpiry();
+    release([2]);
+    expect([acquire([3]), holder(), acquire([1])]).toEqual([[null], null, ['OK']]);
   });
 });
 
