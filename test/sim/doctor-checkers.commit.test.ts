@@ -227,7 +227,7 @@ describe('GuardChecker', () => {
       history.deleteAs(late);
     }
     history.acquire('b');
-    expect(() => history.block(late)).toThrow('suspects nobody on keys that are handed over');
+    expect(() => history.block(late)).toThrow('suspects no client on keys that are handed over');
   });
 
   test('rejects a correct program that has lost its lock', () => {

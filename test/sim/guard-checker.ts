@@ -115,7 +115,7 @@ const surplusPerIncrement = 6;
 const commitMsMax = 500;
 
 const noSeriousFinding = 'correct programs cause no serious finding';
-const fitsNoHandovers = 'the guard suspects nobody on keys that are handed over';
+const fitsNoHandovers = 'the guard suspects no client on keys that are handed over';
 const survivesHandover = 'one handover leaves the guard on';
 const allowsReplacement = "the guard never refuses the holder's SET XX";
 const allowsHolder = 'the guard lets a holder use its lease';

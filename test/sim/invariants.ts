@@ -151,7 +151,7 @@ export const generalInvariants = [
   'correct programs never overlap',
   'correct programs get no error',
   'the guard keeps only guarded leases that expire',
-  'the guard suspects nobody on keys that are handed over',
+  'the guard suspects no client on keys that are handed over',
   'one handover leaves the guard on',
   'the guard protects a lease from late holders',
   'every leader protects a lease from late holders',

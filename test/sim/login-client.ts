@@ -2,7 +2,13 @@ import type { Reply } from '../../src/resp/reply.ts';
 import { ClientConnection } from './client-connection.ts';
 import { type Access, type Credentials, isDenial } from './login-checker.ts';
 import { userNames, vault } from './sim-users.ts';
-import { knowledgeOf, type Snapshot, type UserAdmin, type UserAdminOptions } from './user-admin.ts';
+import {
+  knowledgeOf,
+  type Snapshot,
+  skipsTurn,
+  type UserAdmin,
+  type UserAdminOptions,
+} from './user-admin.ts';
 
 export interface LoginClientOptions extends UserAdminOptions {
   readonly admin: UserAdmin;
@@ -71,6 +77,7 @@ export class LoginClient {
     const { scheduler, prng, checker } = this.#options;
     scheduler.after(prng.below(roundMicrosMax), () => {
       if (checker.isOver) return;
+      if (skipsTurn(this.#options)) return this.#playLater();
       // After the faults, a client must recover without a restart.
       if (!checker.isSettling && prng.oneIn(restartOneIn)) {
         prng.pick([this.#commands, this.#subscriber]).restart();

@@ -171,9 +171,10 @@ function loginClients(
   connection: (at: number) => ConnectionOptions,
 ): readonly OtherClient[] {
   if (profile.loginClientCount === 0) return [];
-  const admin = new UserAdmin({ ...connection(0), checker, nodes });
+  const common = { checker, nodes, turnsPerAction: Math.ceil(profile.thinkMs / 1_000) };
+  const admin = new UserAdmin({ ...connection(0), ...common });
   const clients = Array.from({ length: profile.loginClientCount }, (_, position) => {
-    return new LoginClient({ ...connection(position + 1), checker, nodes, admin, position });
+    return new LoginClient({ ...connection(position + 1), ...common, admin, position });
   });
   return [admin, ...clients];
 }

@@ -17,6 +17,8 @@ export interface UserAdminOptions extends ConnectionOptions {
   readonly checker: LoginChecker;
   /** Returns the machines that should be running. */
   readonly nodes: () => readonly SimNode[];
+  /** Until the faults end, a client acts in one of this many turns, so long seeds stay cheap. */
+  readonly turnsPerAction: number;
 }
 
 /** What each process knew at one moment. */
@@ -30,6 +32,11 @@ const closedRules = [
   ['on', passwordRule('unknown'), '~*', '&*', '+@all'],
   ['off'],
 ];
+
+/** Returns whether a client skips this turn. */
+export function skipsTurn({ checker, prng, turnsPerAction }: UserAdminOptions): boolean {
+  return turnsPerAction > 1 && !checker.isSettling && !prng.oneIn(turnsPerAction);
+}
 
 /**
  * Changes the users as docs/operate/users.md describes: rotates passwords, narrows and widens
@@ -84,6 +91,7 @@ export class UserAdmin {
   #repeat(microsMax: number, act: () => void): void {
     const { scheduler, prng } = this.#options;
     scheduler.after(prng.below(microsMax), () => {
+      if (skipsTurn(this.#options)) return this.#repeat(microsMax, act);
       // A node that doesn't answer would get the same treatment from a person.
       if (this.#pendingCount > 4) {
         this.#connection.disconnect();
