@@ -199,6 +199,14 @@ const findings: Record<string, Record<string, string>> = {
   'lock-taken-away 1': {
     'an unnamed connection that may belong to the pool':
       'u SET k A NX PX 9000; u2 DEL k; u release k A',
+    'the invalidation of an entry that another connection of the pool has missed': `u2 GET k;
+      u SET k x NX PX 1000; 1500; b SET k y NX PX 30000; u DEL k`,
+  },
+  'lock-taken-away 1 !': {
+    'a late DEL of a pool that has never missed the key': `u SET k x NX PX 1000; 1500;
+      b SET k y NX PX 30000; u DEL k`,
+    'a late DEL of a random owner, after a miss of the pool': `u2 GET k; u SET k A NX PX 1000; 1500;
+      b SET k B NX PX 30000; u DEL k`,
   },
 };
 
