@@ -205,8 +205,8 @@ describe('the package', () => {
   const manifest = JSON.parse(readFileSync(`${root}/package.json`, 'utf8')) as PackageManifest;
   const tools = [...files, ...readSourceFiles(root, ['dashboard'])];
   const configuration = sourceFileOf('vitest.config.ts', "import 'vitest/config';");
-  const scripts = ['bin/build.js', 'bin/coverage-gaps.js', 'bin/package.js'].map((path) =>
-    sourceFileOf(path, readFileSync(`${root}/${path}`, 'utf8')),
+  const scripts = ['bin/tools/build.js', 'bin/tools/coverage-gaps.js', 'bin/tools/package.js'].map(
+    (path) => sourceFileOf(path, readFileSync(`${root}/${path}`, 'utf8')),
   );
 
   test('uses all direct dependencies', () => {

@@ -217,7 +217,7 @@ describe('the bundled dependencies', () => {
     writeFileSync(join(cwd, 'package.json'), JSON.stringify(manifest));
     writeFileSync(join(cwd, 'package-lock.json'), JSON.stringify({ packages }));
     await run('sh', ['-c', change], { cwd });
-    const checked = run('node', [join(root, 'bin/check-bundle.js')], { cwd });
+    const checked = run('node', [join(root, 'bin/tools/check-bundle.js')], { cwd });
     if (problem === '') expect((await checked).stderr).toBe('');
     else await expect(checked).rejects.toThrow(problem);
   });
@@ -269,7 +269,7 @@ describe('fencepost-client', () => {
 
   beforeAll(async () => {
     cwd = mkdtempSync(join(tmpdir(), 'fencepost-only-client-'));
-    await run('node', [join(root, 'bin/pack-client.js'), cwd]);
+    await run('node', [join(root, 'bin/tools/pack-client.js'), cwd]);
     clientArchive = await unpack(cwd, 'fencepost-client');
   });
 

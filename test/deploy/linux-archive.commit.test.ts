@@ -59,7 +59,7 @@ describe.skipIf(!isLinux)('the launcher', () => {
 
 describe.skipIf(!isLinux)('npm run package', () => {
   test('warns from the day after the last security fixes of a version', async () => {
-    const { findEndOfLifeWarning } = await import(join(repositoryFolder(), 'bin/runtime.js'));
+    const { findEndOfLifeWarning } = await import(join(repositoryFolder(), 'bin/tools/runtime.js'));
     for (const [version, lastDay] of [
       ['20.20.2', '2026-04-30'],
       ['22.12.0', '2027-04-30'],

@@ -12,13 +12,13 @@ export const linuxArchive = `${linuxFolder}.tar.gz`;
 
 /** Runs `npm run package` on the existing build. */
 export async function buildArchive(destination: string, node = findOfficialNode()): Promise<void> {
-  const args = ['bin/package.js', destination, ...(node ? ['--node', node] : [])];
+  const args = ['bin/tools/package.js', destination, ...(node ? ['--node', node] : [])];
   await promisify(execFile)(process.execPath, args, { cwd: repositoryFolder() });
 }
 
 /** The Node.js that runs the tests may need libraries of its own. */
 export function findOfficialNode(): string | undefined {
-  const script = "import('./bin/runtime.js').then((it) => it.getRuntime(process.execPath))";
+  const script = "import('./bin/tools/runtime.js').then((it) => it.getRuntime(process.execPath))";
   return process.env.PATH?.split(delimiter)
     .map((folder) => join(folder, 'node'))
     .find((node) => findFailure([node, '-e', script], '', repositoryFolder()) === undefined);
@@ -30,7 +30,7 @@ export function writeLinkedProgram(folder: string, build = repositoryFolder()): 
   fs.symlinkSync(process.execPath, join(folder, 'runtime/node'));
   fs.symlinkSync(commandIn(build), join(folder, 'bin/fencepost.js'));
   fs.symlinkSync(join(repositoryFolder(), 'node_modules'), join(folder, 'node_modules'));
-  fs.copyFileSync(join(repositoryFolder(), 'bin/launcher.sh'), join(folder, 'bin/fencepost'));
+  fs.copyFileSync(join(repositoryFolder(), 'bin/tools/launcher.sh'), join(folder, 'bin/fencepost'));
   return join(folder, 'bin/fencepost');
 }
 

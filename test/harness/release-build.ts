@@ -83,6 +83,9 @@ export function packageFoldersOf(build: string): readonly string[] {
 
 const run = promisify(execFile);
 
+/** 0.8.0 has the second path, and earlier releases have no bundle. */
+const bundlers = ['bin/tools/build.js', 'bin/build.js'];
+
 async function compile(release: Release, folder: string): Promise<void> {
   const repository = repositoryFolder();
   const archive = join(folder, 'source.tar');
@@ -90,19 +93,20 @@ async function compile(release: Release, folder: string): Promise<void> {
   await run('git', ['archive', '-o', archive, releases[release], ...paths], { cwd: repository });
   await run('tar', ['-xf', archive], { cwd: folder });
   await rm(archive);
-  if (existsSync(join(folder, 'bin/build.js'))) return await bundle(folder);
+  const bundler = bundlers.find((path) => existsSync(join(folder, path)));
+  if (bundler !== undefined) return await bundle(folder, bundler);
   // The types of today's packages may differ from those that the release was checked with.
   const flags = ['-p', 'tsconfig.build.json', '--noCheck', '--declaration', 'false'];
   await run(join(repository, 'node_modules', '.bin', 'tsc'), flags, { cwd: folder });
 }
 
 /** Builds elsewhere, because 0.8.0 takes every source below `node_modules` for a package. */
-async function bundle(folder: string): Promise<void> {
+async function bundle(folder: string, bundler: string): Promise<void> {
   const outside = await mkdtemp(join(tmpdir(), 'fencepost-release-'));
   try {
     await cp(folder, outside, { recursive: true });
     await symlink(join(repositoryFolder(), 'node_modules'), join(outside, 'node_modules'));
-    await run(process.execPath, ['bin/build.js'], { cwd: outside });
+    await run(process.execPath, [bundler], { cwd: outside });
     await cp(join(outside, 'dist'), join(folder, 'dist'), { recursive: true });
   } finally {
     await rm(outside, { recursive: true, force: true });

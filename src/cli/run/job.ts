@@ -191,7 +191,7 @@ export function exitCodeOfSignal(signal: NodeJS.Signals): number {
   return 128 + constants.signals[signal];
 }
 
-/** Returns the environment that `bin/launcher.sh` has saved, or else that of this process. */
+/** Returns the environment that `bin/tools/launcher.sh` has saved, or else that of this process. */
 function callerEnvironment(): NodeJS.ProcessEnv {
   const partAt = (at: number): string | undefined => process.env[`_FENCEPOST_ENVIRONMENT_${at}`];
   let saved = '';

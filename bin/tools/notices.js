@@ -33,8 +33,8 @@ function noticeOf(folder) {
   if (files.length > 0) return [head, ...files.sort().map(read)].join('\n\n');
   const author = authors.get(name);
   if (author === undefined || license !== 'MIT') {
-    throw new Error(`${name} has no licence file; add its notice to bin/notices.js`);
+    throw new Error(`${name} has no licence file; add its notice to bin/tools/notices.js`);
   }
-  const mit = fs.readFileSync(new URL('../LICENSE', import.meta.url), 'utf8').trim();
+  const mit = fs.readFileSync(new URL('../../LICENSE', import.meta.url), 'utf8').trim();
   return `${head}\n\n${mit.replace(/^Copyright .*/m, `Copyright (c) ${author}`)}`;
 }

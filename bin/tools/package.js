@@ -9,7 +9,7 @@ import { program } from 'commander';
 import { create, extract } from 'tar';
 import { findEndOfLifeWarning, getRuntime } from './runtime.js';
 
-const root = fileURLToPath(new URL('..', import.meta.url));
+const root = fileURLToPath(new URL('../..', import.meta.url));
 const { version } = JSON.parse(fs.readFileSync(join(root, 'package.json'), 'utf8'));
 
 program
@@ -80,7 +80,7 @@ function addRuntime(folder, runtime) {
   fs.mkdirSync(join(folder, 'runtime'));
   fs.copyFileSync(runtime.program, join(folder, 'runtime/node'));
   fs.copyFileSync(runtime.licence, join(folder, 'runtime/LICENSE'));
-  fs.copyFileSync(join(root, 'bin/launcher.sh'), join(folder, 'bin/fencepost'));
+  fs.copyFileSync(join(root, 'bin/tools/launcher.sh'), join(folder, 'bin/fencepost'));
   for (const name of ['runtime/node', 'bin/fencepost']) fs.chmodSync(join(folder, name), 0o755);
   const unit = join(folder, 'deploy/fencepost.service');
   const withoutNode = fs

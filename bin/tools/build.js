@@ -13,7 +13,7 @@ import { noticesOf } from './notices.js';
 
 /** @import { ChunkingContext, CodeSplittingGroup, Plugin } from 'rolldown' */
 
-const root = fileURLToPath(new URL('..', import.meta.url));
+const root = fileURLToPath(new URL('../..', import.meta.url));
 const source = join(root, 'src');
 const dist = join(root, 'dist');
 

@@ -8,7 +8,7 @@ import { fileURLToPath } from 'node:url';
 import { createVitest } from 'vitest/node';
 import { describeGaps, readProcesses } from './coverage-gaps.js';
 
-const root = fileURLToPath(new URL('..', import.meta.url));
+const root = fileURLToPath(new URL('../..', import.meta.url));
 const folder = join(root, 'test/dist/coverage');
 const processes = join(folder, 'processes');
 
