@@ -54,7 +54,7 @@ function forNode(): readonly Setup[] {
     ['recipe:ioredis5', ['Sentinel']],
     ['recipe:ioredis6', ['Sentinel']],
     ['subscriber:ioredis5', ['defaults', 'HAProxy'], waits],
-    ['subscriber:ioredis-newest', usualModes, waits],
+    ['subscriber:ioredis6', usualModes, waits],
     ['subscriber:redis3', ['defaults'], waits],
     ['subscriber:redis4', ['defaults'], waits],
     ['subscriber:redis5', ['defaults'], waits],

@@ -14,8 +14,8 @@ const root = repositoryFolder();
 
 test.each([
   ['ioredis-oldest', ['ioredis-5.0']],
-  ['ioredis6', ['ioredis-5.0', 'ioredis-6.0']],
-  ['ioredis-newest', ['ioredis-5.0', 'ioredis-6.0', 'ioredis-6.2']],
+  ['ioredis-oldest6', ['ioredis-5.0', 'ioredis-6.0']],
+  ['ioredis6', ['ioredis-5.0', 'ioredis-6.0', 'ioredis-6.2']],
 ])('the recorded programs compile in an application that has %s', (ioredis, programs) => {
   expect(compile(ioredis, programs)).toEqual({ status: 0, stdout: '' });
 });
