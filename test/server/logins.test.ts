@@ -29,6 +29,18 @@ function follow(node: SmallNode): Promise<void> {
   });
 }
 
+/** Returns a follower's client that has logged in as `app`, and has then sent `line`. */
+async function logInAndSend(line: string) {
+  const { cluster, admin, node } = open();
+  const following = follow(node);
+  cluster.run(500);
+  await following;
+  const client = node.open();
+  expect(ask(client, 'AUTH app old')).toBe('OK');
+  ask(client, line);
+  return { cluster, admin, node, client };
+}
+
 /** Returns a follower that accepts clients before it has learned of the leader's last command. */
 async function startBefore(line: string) {
   vi.useFakeTimers();
@@ -51,26 +63,14 @@ test.each([
   ['SETUSER app resetchannels &news:?', 'PSUBSCRIBE news:*', false],
   ['SETUSER app allchannels -del', 'PSUBSCRIBE news:*', true],
 ])('after ACL %s, a client that has sent %s stays connected: %s', async (change, line, stays) => {
-  const { cluster, admin, node } = open();
-  const following = follow(node);
-  cluster.run(500);
-  await following;
-  const client = node.open();
-  expect(ask(client, 'AUTH app old')).toBe('OK');
-  ask(client, line);
+  const { cluster, admin, client } = await logInAndSend(line);
   ask(admin, `ACL ${change}`);
   cluster.run(500);
   expect(client.isOpen).toBe(stays);
 });
 
 test('an overloaded node closes a subscriber that has lost its channel', async () => {
-  const { cluster, admin, node } = open();
-  const following = follow(node);
-  cluster.run(500);
-  await following;
-  const client = node.open();
-  ask(client, 'AUTH app old');
-  ask(client, 'SUBSCRIBE news:a');
+  const { cluster, admin, node, client } = await logInAndSend('SUBSCRIBE news:a');
   vi.spyOn(node.partition(1), 'full', 'get').mockReturnValue(true);
   ask(admin, 'ACL SETUSER app resetchannels');
   cluster.run(500);
@@ -78,13 +78,7 @@ test('an overloaded node closes a subscriber that has lost its channel', async (
 });
 
 test('a deleted user gets no message after a half-close', async () => {
-  const { cluster, admin, node } = open();
-  const following = follow(node);
-  cluster.run(500);
-  await following;
-  const client = node.open();
-  ask(client, 'AUTH app old');
-  ask(client, 'SUBSCRIBE news:a');
+  const { cluster, admin, client } = await logInAndSend('SUBSCRIBE news:a');
   client.stopReading();
   ask(admin, 'PUBLISH news:a public');
   cluster.run(100);
