@@ -1,9 +1,9 @@
-import { describe, expect, test } from 'vitest';
+import { describe, expect, onTestFinished, test, vi } from 'vitest';
 import { limits } from '../../src/base/limits.ts';
 import { decodeRequest } from '../../src/execution/forwarding-protocol.ts';
 import { findReceipts } from '../../src/keyspace/effect.ts';
 import { decodeReceipts } from '../../src/partition/receipts.ts';
-import { type Client, plainReply } from '../harness/small-client.ts';
+import { type Client, plainReply, shownReply } from '../harness/small-client.ts';
 import { SmallCluster, tickMs } from '../harness/small-cluster.ts';
 
 /* Node 1 leads, and the client is connected to node 2, unless a test says otherwise. */
@@ -314,6 +314,46 @@ test('after a snapshot, a deposed leader repeats a read, and passes on its error
   cluster.heal();
   cluster.run(2_000);
   expect(plainReply(read)).toMatch(/^WRONGTYPE /);
+});
+
+describe('after a snapshot, an idempotent write whose reply was lost', () => {
+  function repeatAfterSnapshot(partitionId: number, args: readonly string[]) {
+    const { cluster, client } = start();
+    const outcome = client.run(...args);
+    commitUnheard(cluster);
+    const partition = cluster.node(2).partition(partitionId);
+    const { appliedIndex: index, appliedTerm: term, appliedTimeMs: timeMs } = partition;
+    partition.replaceCommitted(partition.keyspace.committed, { index, term, timeMs });
+    cluster.kill(1);
+    cluster.run(2_000);
+    return { client, reply: plainReply(outcome) };
+  }
+
+  test.each([
+    [['KFENCE', 'printer', '7'], 1, 1],
+    [['SCRIPT', 'LOAD', 'return 1'], 0, 'e0e1f9fabfc9d4800c877a703b823ac0578ff8db'],
+  ])('gets the reply of its second attempt: %j', (args, partitionId, expected) => {
+    expect(repeatAfterSnapshot(partitionId, args).reply).toBe(expected);
+  });
+
+  test('is uncertain if it is a KFENCE that fails, and a retry gets the error', () => {
+    const args = ['KFENCE', 'printer', 'seven'];
+    const { client, reply } = repeatAfterSnapshot(1, args);
+    expect(reply).toEqual(uncertain);
+    expect(shownReply(client.ask(...args))).toMatch(/^ERR value is not an integer/);
+  });
+
+  // Libraries load their scripts once for each connection, so UNCERTAIN closes it.
+  test('hangs up if it is a SCRIPT LOAD that fails, and a retry gets the error', () => {
+    vi.useFakeTimers();
+    onTestFinished(() => void vi.useRealTimers());
+    const args = ['SCRIPT', 'LOAD', 'return ('];
+    const { client, reply } = repeatAfterSnapshot(0, args);
+    vi.advanceTimersByTime(limits.hangUpDelayMs);
+    client.node.cluster.settle();
+    expect([reply, client.isOpen]).toEqual(['none', false]);
+    expect(shownReply(client.node.open().ask(...args))).toMatch(/^ERR Error compiling script/);
+  });
 });
 
 test('a request that times out behind one without a deadline is fenced off', () => {
