@@ -455,7 +455,7 @@ export class Examination {
       const lease = keyspace.findStored(db, key);
       const reading = { token: lease?.token ?? 0, atMs: keyspace.nowMs };
       state.recent.noteReading(this.#work.caller, key, reading);
-      if (lease === undefined) state.recent.noteMiss(this.sender, key);
+      if (lease === undefined) state.recent.noteMiss(this.sender, key, keyspace.nowMs);
       if (state.lapses.find(key) !== undefined) this.#examineCheck({ db, key }, lease);
     }
   }
@@ -482,9 +482,11 @@ export class Examination {
     if (!recent.hasReadings) return;
     for (const key of this.#runner.keysOf(call).slice(0, limits.observationCountMax)) {
       const hasMissed = recent.hasRead(this.#work.caller, key, 0, this.keyspace.nowMs);
-      if (!hasMissed) continue;
+      if (!hasMissed && !recent.hasMissed(this.sender, key, this.keyspace.nowMs)) continue;
       const lease = this.keyspace.findStored(call.db, key);
-      if (lease !== undefined && isAcquired(lease)) this.#report.fill(lease);
+      if (lease === undefined || !isAcquired(lease)) continue;
+      if (hasMissed) this.#report.fill(lease);
+      else recent.noteAfterMiss(lease);
     }
   }
 

@@ -34,7 +34,10 @@ export class RecentRequests {
   /** The last key that each process was refused. */
   readonly #refusals: RecentMap<ByteString, { key: ByteString; atMs: number }>;
   readonly #checkers: RecentMap<ByteString, true>;
-  readonly #misses: RecentMap<ByteString, true>;
+  /** When each client last found a key free. */
+  readonly #misses: RecentMap<ByteString, number>;
+  /** The tokens of the leases that their client acquired directly after a miss. */
+  readonly #afterMiss: RecentMap<number, true>;
   readonly #marks: RecentMap<number, LeaseMark>;
   /** The tokens of the strings that were stored with IFEQ, or after WATCH. */
   readonly #compared: RecentMap<number, true>;
@@ -46,6 +49,7 @@ export class RecentRequests {
     this.#refusals = new RecentMap(countMax);
     this.#checkers = new RecentMap(countMax);
     this.#misses = new RecentMap(countMax);
+    this.#afterMiss = new RecentMap(countMax);
     this.#marks = new RecentMap(countMax);
     this.#compared = new RecentMap(countMax);
   }
@@ -76,13 +80,21 @@ export class RecentRequests {
   }
 
   /** Records that one of the client's connections has read the key, and found it free. */
-  noteMiss(client: Client, key: ByteString): void {
+  noteMiss(client: Client, key: ByteString, atMs: number): void {
     if (key.length <= limits.lockBytesMax)
-      this.#misses.set(idOfMiss(client, key), true, weightOf(key));
+      this.#misses.set(idOfMiss(client, key), atMs, weightOf(key));
   }
 
-  hasMissed(client: Client, key: ByteString): boolean {
-    return this.#misses.find(idOfMiss(client, key)) !== undefined;
+  hasMissed(client: Client, key: ByteString, nowMs: number): boolean {
+    return nowMs - (this.#misses.find(idOfMiss(client, key)) ?? -Infinity) <= limits.readingMs;
+  }
+
+  noteAfterMiss({ token }: Lease): void {
+    this.#afterMiss.set(token, true, 1);
+  }
+
+  isAfterMiss({ token }: Lease): boolean {
+    return this.#afterMiss.find(token) !== undefined;
   }
 
   noteRefusal(caller: Holder, key: ByteString, atMs: number): void {

@@ -149,6 +149,7 @@ const findings: Record<string, Record<string, string>> = {
   },
   'close-call mailer 1': { 'a client that was given the owner': `${held}; 9500; b release k A` },
   'late-holder billing 1': {
+    'a late check of the free key, with a constant owner': `${expired('x')}; a WATCH k; a GET k`,
     'a holder that has kept a rival out': `a SET k A NX PX 1000; b SET k B NX PX 1000; 1500;
       a release k A`,
     'a holder that has kept out a rival with the same constant': `a SET k x NX PX 1000;
@@ -205,6 +206,8 @@ const findings: Record<string, Record<string, string>> = {
   'lock-taken-away 1 !': {
     'a late DEL of a pool that has never missed the key': `u SET k x NX PX 1000; 1500;
       b SET k y NX PX 30000; u DEL k`,
+    'a late DEL of a pool that had missed the key long before': `u2 GET k; 60000;
+      u SET k x NX PX 1000; 1500; b SET k y NX PX 30000; u DEL k`,
     'a late DEL of a random owner, after a miss of the pool': `u2 GET k; u SET k A NX PX 1000; 1500;
       b SET k B NX PX 30000; u DEL k`,
   },
