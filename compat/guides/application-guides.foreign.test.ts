@@ -22,6 +22,7 @@ const root = fileURLToPath(new URL('../..', import.meta.url));
 const folder = fs.mkdtempSync(join(tmpdir(), 'fencepost-guides-'));
 const ports = new Map<string, number>();
 const nodes: RunningProcess[] = [];
+const redlockExamples = ['One address', '2.', 'A database for each address'];
 const pythons = (['redis-py-8', 'redis-py-4'] as const).flatMap((name) => {
   const protocol = name === 'redis-py-8' ? 3 : 2;
   const environment = prepareEnvironment(name, { protocol, folderName: `${name}-guides` });
@@ -169,7 +170,8 @@ describe.skipIf(process.platform !== 'linux')('the guides', { timeout: 180_000 }
       for (const client of ['FencepostClient', 'Sentinel']) {
         expect(await runJavaScript('use/connect.md', client), client).toBe('PONG\n');
       }
-      const tokens = [await runRedlock('2.'), await runRedlock('A database for each address')];
+      const tokens: number[] = [];
+      for (const heading of redlockExamples) tokens.push(await runRedlock(heading));
       for (const { bin } of pythons) tokens.push(await runPythonOnCluster(bin));
       return tokens;
     };
@@ -184,7 +186,16 @@ describe.skipIf(process.platform !== 'linux')('the guides', { timeout: 180_000 }
 
 /** Returns the token that an example of the Redlock guide prints. */
 async function runRedlock(heading: string): Promise<number> {
-  return Number((await runJavaScript('use/redlock.md', heading)).replace('token', ''));
+  save('program.mjs', redlockProgram(heading));
+  return Number((await paste('node program.mjs')).replace('token', ''));
+}
+
+/** Returns an example with the imports and options of the first. Node 2 is the load balancer. */
+function redlockProgram(heading: string): string {
+  const [first = ''] = blocksOf('use/redlock.md', 'One address', 'js');
+  const [example = ''] = blocksOf('use/redlock.md', heading, 'js');
+  if (example === first) return first.replace('locks.internal', '10.0.0.2');
+  return first.slice(0, first.indexOf('const redis =')) + example;
 }
 
 function describePrefixes(): void {
@@ -239,9 +250,8 @@ function describePrefixes(): void {
     expect(output.trim().split('\n').at(-1)).toBe(here(list).trim());
   });
 
-  test('the example for Redlock respects the key prefix of ioredis', async () => {
-    const [program = ''] = blocksOf('use/redlock.md', '2.', 'js');
-    const prefixed = program.replace('const options = {', "$& keyPrefix: 'app:',");
+  test.for(redlockExamples)("Redlock's example under %s respects a key prefix", async (heading) => {
+    const prefixed = redlockProgram(heading).replace('const options = {', "$& keyPrefix: 'app:',");
     save('program.mjs', prefixed.replace('app:mutex:report', 'mutex:prefixed'));
     expect(await paste('node program.mjs')).toMatch(/^token \d+/);
   });
