@@ -167,7 +167,7 @@ describe.skipIf(process.platform !== 'linux')('the guides', { timeout: 180_000 }
 
   test('every client works with all nodes, and again without the first one', async () => {
     const runAll = async (): Promise<readonly number[]> => {
-      for (const client of ['FencepostClient', 'Sentinel']) {
+      for (const client of ['FencepostClient', 'Connect with ioredis']) {
         expect(await runJavaScript('use/connect.md', client), client).toBe('PONG\n');
       }
       const tokens: number[] = [];

@@ -6,7 +6,7 @@
  */
 export function termsOf(word: string, field?: string): string[] {
   // Otherwise, the small words of a question would decide the order of the results.
-  if (/^(a|an|are|can|do|does|how|i|in|is|it|my|of|the|to|what)$/i.test(word)) return [];
+  if (/^(a|an|are|can|do|does|how|i|in|is|it|my|of|the|to|what|with)$/i.test(word)) return [];
   const stemOf = (text: string): string =>
     text.toLowerCase().replace(/(?<=.{4})(ings?|i?e[ds]|[ey]|(?<!s)s)$/, '');
   if (field !== 'title') return [stemOf(word)];
