@@ -167,9 +167,8 @@ describe.skipIf(process.platform !== 'linux')('the guides', { timeout: 180_000 }
 
   test('every client works with all nodes, and again without the first one', async () => {
     const runAll = async (): Promise<readonly number[]> => {
-      for (const client of ['FencepostClient', 'Connect with ioredis']) {
-        expect(await runJavaScript('use/connect.md', client), client).toBe('PONG\n');
-      }
+      expect(await runJavaScript('use/connect.md', 'Connect with ioredis')).toBe('PONG\n');
+      expect(await runJavaScript('operate/production.md', '4.')).toMatch(/^token \d+/);
       const tokens: number[] = [];
       for (const heading of redlockExamples) tokens.push(await runRedlock(heading));
       for (const { bin } of pythons) tokens.push(await runPythonOnCluster(bin));
