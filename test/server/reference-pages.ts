@@ -96,9 +96,10 @@ export function alertSections(yaml: string): string {
         return value;
       };
       const [name] = rule.split('\n');
-      const severity = required('severity');
+      const isTicket = required('severity') === 'ticket';
       const wait = findField(rule, 'for');
       const time = wait === undefined ? 'immediately' : `after ${inWords(wait)}`;
+      const verb = isTicket ? 'fires' : `has severity \`${required('severity')}\` and fires`;
       const advice = required('runbook').replaceAll(
         /docs\/([\w/-]+\.md)(#[\w-]+)?/g,
         '[$1](../$1$2)',
@@ -107,7 +108,7 @@ export function alertSections(yaml: string): string {
         `## ${name}\n`,
         `${required('description')}\n`,
         `**What to do:** ${advice}\n`,
-        `This alert has severity \`${severity}\` and fires ${time}.\n`,
+        ...(isTicket && wait === undefined ? [] : [`This alert ${verb} ${time}.\n`]),
       ].join('\n');
     })
     .join('\n');

@@ -6,15 +6,17 @@ import type { MetricInfo } from '../../src/telemetry/metrics.ts';
 
 /** Returns the list for `docs/reference/settings.md`. */
 export function settingsList(settings: readonly ChosenSetting[]): string {
-  return list(
-    settings.map(({ name, flag, placeholder, summary, initial, changes }) => [
+  const entries = list(
+    settings.map(({ name, flag, placeholder, summary, initial }) => [
       `--${flag} <${placeholder}>`,
       `${summary}.`,
       initial === '' ? '' : `The default is \`${initial}\`.`,
       name === flag ? '' : `In \`CONFIG\` commands, this setting is named \`${name}\`.`,
-      changes === 'live' ? 'You can change this setting at runtime with `CONFIG SET`.' : '',
     ]),
   );
+  const live = settings.filter(({ changes }) => changes === 'live').map(({ name }) => name);
+  const note = `\`CONFIG SET\` can change these settings at runtime: \`${live.join('`, `')}\`.`;
+  return `${note}\n\n${entries}`;
 }
 
 /** Returns the table for `docs/reference/metrics.md`. */
