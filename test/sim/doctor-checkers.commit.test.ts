@@ -300,9 +300,11 @@ describe('FindingChecker', () => {
     expect(() => history.report(late, job.lease)).toThrow('a late holder has lost its lease');
   });
 
-  test("accepts a taken lock once a list's plain DEL has ended a lease", () => {
+  const blindKeys = ['plainly-released-1', '{batch:9}1.0'];
+
+  test.each(blindKeys)('accepts a taken lock once a plain DEL has ended a lease of %s', (key) => {
     const history = new History(false);
-    history.key = 'plainly-released-1';
+    history.key = key;
     const lapsed = history.lapse();
     history.deleteAs(history.acquire('b'));
     history.wait(1);

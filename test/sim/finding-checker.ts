@@ -179,9 +179,11 @@ export class FindingChecker {
     const key = findKey(command);
     if (key === undefined) return;
     if (isAcquisition(command) && redlockKeys.some((each) => each === key)) couldFail(acceptsLists);
-    const known = this.#commands.get(key);
-    if (known === undefined) this.#commands.set(key, [command]);
-    else known.push(command);
+    for (const each of command.args[0] === 'DEL' ? command.args.slice(1) : [key]) {
+      const known = this.#commands.get(each);
+      if (known === undefined) this.#commands.set(each, [command]);
+      else known.push(command);
+    }
   }
 
   /** Counts a request whose lease has expired while it waited, because the doctor may blame it. */
@@ -198,12 +200,15 @@ export class FindingChecker {
     couldFail(end.term === held.term ? noBlameForNode : noBlameForFailover);
   }
 
-  /** `PlainDelClient` can end or shorten a lease without its owner, if that has only one vote. */
+  /**
+   * `PlainDelClient` can end or shorten a lease without its owner, if that has only one vote.
+   * `BatchClient` deletes the keys of its last batch, which may still run after the client's exit.
+   */
   #wasWeakenedBlindly({ key }: Finding, versions: readonly Version[]): boolean {
-    if (!key.startsWith('plainly-released-')) return false;
+    if (!/^(plainly-released-|\{batch:)/.test(key)) return false;
     const blind = (this.#commands.get(key) ?? [])
       .filter(({ args }) =>
-        /^(DEL|EVAL)$/.test(args[0] ?? '') ? args.at(-1) === key : args[0] === 'PEXPIRE',
+        args[0] === 'EVAL' ? args.at(-1) === key : /^(DEL|PEXPIRE)$/.test(args[0] ?? ''),
       )
       .map(({ request }) => request);
     return versions.some(({ lease, isExpiry, appendedAtMicros: atMicros }, at) => {
