@@ -476,6 +476,7 @@ export class Examination {
   /**
    * A client that acquires a key directly after it has missed it fills a cache, as Django's
    * `get_or_set` does. python-redis-lock sends the same commands, and passes for a cache too.
+   * A pool may use two connections. So may two workers of one host, but their owners are random.
    */
   #examineFill(call: Call): void {
     const { recent } = this.state;
@@ -485,8 +486,7 @@ export class Examination {
       if (!hasMissed && !recent.hasMissed(this.sender, key, this.keyspace.nowMs)) continue;
       const lease = this.keyspace.findStored(call.db, key);
       if (lease === undefined || !isAcquired(lease)) continue;
-      if (hasMissed) this.#report.fill(lease);
-      else recent.noteAfterMiss(lease);
+      if (hasMissed || !looksRandom(lease.value)) this.#report.fill(lease);
     }
   }
 

@@ -36,8 +36,6 @@ export class RecentRequests {
   readonly #checkers: RecentMap<ByteString, true>;
   /** When each client last found a key free. */
   readonly #misses: RecentMap<ByteString, number>;
-  /** The tokens of the leases that their client acquired directly after a miss. */
-  readonly #afterMiss: RecentMap<number, true>;
   readonly #marks: RecentMap<number, LeaseMark>;
   /** The tokens of the strings that were stored with IFEQ, or after WATCH. */
   readonly #compared: RecentMap<number, true>;
@@ -49,7 +47,6 @@ export class RecentRequests {
     this.#refusals = new RecentMap(countMax);
     this.#checkers = new RecentMap(countMax);
     this.#misses = new RecentMap(countMax);
-    this.#afterMiss = new RecentMap(countMax);
     this.#marks = new RecentMap(countMax);
     this.#compared = new RecentMap(countMax);
   }
@@ -87,14 +84,6 @@ export class RecentRequests {
 
   hasMissed(client: Client, key: ByteString, nowMs: number): boolean {
     return nowMs - (this.#misses.find(idOfMiss(client, key)) ?? -Infinity) <= limits.readingMs;
-  }
-
-  noteAfterMiss({ token }: Lease): void {
-    this.#afterMiss.set(token, true, 1);
-  }
-
-  isAfterMiss({ token }: Lease): boolean {
-    return this.#afterMiss.find(token) !== undefined;
   }
 
   noteRefusal(caller: Holder, key: ByteString, atMs: number): void {

@@ -89,8 +89,6 @@ function mayBeNoLock(request: Examination, lapse: Lapse, current: Lease | undefi
   if (lease.value === current?.value) return true;
   if (owners.some(looksRandom)) return false;
   if (ending === 'flushed') return true;
-  // A pool may miss an entry of a cache through one connection, and fill it through another.
-  if (request.state.recent.isAfterMiss(lease)) return true;
   if (current !== undefined && isNumber(lease.value)) return true;
   const { all = [], lastReleased } = request.state.lapses.find(lease.key) ?? {};
   const since = all.filter((it) => it.lease.token > (lastReleased?.token ?? 0));

@@ -82,6 +82,7 @@ const held = 'a SET k A NX PX 10000';
 const expired = (owner: string) => `a SET k ${owner} NX PX 1000; 1500`;
 const retried = (owner: string) => `a SET k ${owner} NX PX 1000; a SET k ${owner} NX PX 1000; 1500`;
 const pool = 'u SET k x NX PX 9000; u2 DEL k; u SET k y NX PX 9000; u2 DEL k';
+const poolFill = 'u2 GET k; u SET k x NX PX 1000; 1500; b SET k y NX PX 30000';
 
 const silent: Record<string, string> = {
   'a late EXPIRE that leaves the expiry as it is': `${late()}; a PEXPIRE k 30000`,
@@ -92,6 +93,8 @@ const silent: Record<string, string> = {
   'freeing a key without an expiry': 'a SET k A NX; b DEL k; a release k A',
   'a release with an owner that was passed on': `${held}; b DELEX k IFEQ A; a release k A`,
   'the invalidation of a cached ID': 'a SET k A PX 9000; b DEL k; a release k A',
+  "the invalidation of a pool's cache": `${poolFill}; u DEL k`,
+  "the invalidation of a pool's cache after a failover": `100; ${poolFill}; failover; u DEL k`,
   'an ID that replaces a placeholder': 'a SET k pending NX PX 9000; b SET k B PX 9000',
   'a result that replaces an ID': `${held}; b SET k done PX 9000`,
   'an ID that replaces another for good': `${held}; b SET k B`,
@@ -200,8 +203,6 @@ const findings: Record<string, Record<string, string>> = {
   'lock-taken-away 1': {
     'an unnamed connection that may belong to the pool':
       'u SET k A NX PX 9000; u2 DEL k; u release k A',
-    'the invalidation of an entry that another connection of the pool has missed': `u2 GET k;
-      u SET k x NX PX 1000; 1500; b SET k y NX PX 30000; u DEL k`,
   },
   'lock-taken-away 1 !': {
     'a late DEL of a pool that has never missed the key': `u SET k x NX PX 1000; 1500;
