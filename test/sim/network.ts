@@ -38,7 +38,10 @@ interface Link {
   epoch: number;
   /** The arrival time of the last stream packet. Later packets must not overtake it. */
   streamAtMicros: number;
-  held: OpaquePacket[];
+  /** The stream packets that haven't arrived. Each arrival takes the first, so none overtakes. */
+  packets: OpaquePacket[];
+  /** How many arrivals wait for the end of the block. */
+  heldCount: number;
   /** When the link will have sent the replies that it has accepted. */
   repliesSentAtMicros: number;
   /** When the last packet arrived; undefined if none has. */
@@ -194,7 +197,8 @@ export class Network<Frame> {
       link.streamAtMicros = Math.max(link.streamAtMicros, link.repliesSentAtMicros);
     }
     this.#port.sentStream(packet);
-    this.#stream(link, packet);
+    link.packets.push(packet);
+    this.#scheduleArrival(link);
     return true;
   }
 
@@ -225,9 +229,7 @@ export class Network<Frame> {
     const link = this.#link(from, to);
     if (!link.blocked) return;
     link.blocked = false;
-    const { held } = link;
-    link.held = [];
-    for (const packet of held) this.#stream(link, packet);
+    for (; link.heldCount > 0; link.heldCount -= 1) this.#scheduleArrival(link);
     if (!link.up) this.#connectLater(link);
   }
 
@@ -256,18 +258,19 @@ export class Network<Frame> {
     for (const link of this.#links.values()) this.unblock(link.from, link.to);
   }
 
-  #stream(link: Link, packet: OpaquePacket): void {
+  #scheduleArrival(link: Link): void {
     if (link.blocked) {
-      link.held.push(packet);
+      link.heldCount += 1;
       return;
     }
     const { epoch } = link;
     const earliest = Math.max(link.streamAtMicros + 1, this.#scheduler.nowMicros + this.#delay());
     link.streamAtMicros = earliest;
     this.#scheduler.after(earliest - this.#scheduler.nowMicros, () => {
-      if (link.epoch !== epoch || !this.#port.isUp(link.to)) return;
-      if (link.blocked || link.held.length > 0) link.held.push(packet);
-      else this.#port.receiveStream(link.to, link.from, packet);
+      if (link.epoch !== epoch) return;
+      if (link.blocked) return this.#scheduleArrival(link);
+      const packet = link.packets.shift();
+      if (packet && this.#port.isUp(link.to)) this.#port.receiveStream(link.to, link.from, packet);
     });
   }
 
@@ -289,7 +292,8 @@ export class Network<Frame> {
   #forget(link: Link): void {
     link.epoch += 1;
     link.repliesSentAtMicros = 0;
-    link.held = [];
+    link.packets = [];
+    link.heldCount = 0;
   }
 
   #connectLater(link: Link): void {
@@ -341,7 +345,8 @@ export class Network<Frame> {
       up: false,
       epoch: 0,
       streamAtMicros: 0,
-      held: [],
+      packets: [],
+      heldCount: 0,
       repliesSentAtMicros: 0,
       heardAtMicros: undefined,
     };
