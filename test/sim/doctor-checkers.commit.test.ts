@@ -159,6 +159,21 @@ describe('GuardChecker', () => {
     expect(() => history.deleteAs(late)).toThrow(invariant);
   });
 
+  test.each([
+    [5 * ttlMs, true],
+    [NEVER, false],
+  ])(
+    'a lease that replaces one with the expiry %i is protected: %s',
+    (expiresAtMs, isProtected) => {
+      const history = new History();
+      const late = history.lapse();
+      history.acquire('b', expiresAtMs);
+      history.acquire('b');
+      const release = expect(() => history.deleteAs(late));
+      (isProtected ? release : release.not).toThrow('the guard protects a lease from late holders');
+    },
+  );
+
   test('rejects a taken lock without a finding', () => {
     const history = new History(false);
     const late = history.lapse();

@@ -70,6 +70,8 @@ interface Sender {
 interface Hold extends Sender {
   readonly job: Job;
   lease: Lease;
+  /** The guard's first rule: it began on a free key, or replaced such a lease with an expiry. */
+  readonly isAcquired: boolean;
   isShortened: boolean;
   /** Whether another job has shortened it, so that its holder is a victim rather than late. */
   isCut?: boolean;
@@ -297,7 +299,8 @@ export class GuardChecker {
       const job = this.#jobAt(sender.address);
       const { isShortened = false, isProtected = false } = hold ?? {};
       const marks = { isShortened, isProtected, isProlonged: false, isSpent: false };
-      job.hold = { ...sender, ...marks, job, lease: after };
+      const isAcquired = !hold || (hold.isAcquired && hold.lease.expiresAtMs !== NEVER);
+      job.hold = { ...sender, ...marks, job, lease: after, isAcquired };
       lock.current = job.hold;
       lock.holds.push(job.hold);
     }
@@ -351,9 +354,11 @@ export class GuardChecker {
       sender.address === job.hold?.address &&
       sender.address !== hold.address &&
       pattern.poolCount < 2;
+    const isSuspect = lapse !== undefined && job.hold?.isAcquired === true;
     const isPromised =
-      change === 'replace' ? !isOwnClient : lapse !== undefined && (!isOwnClient || isDistinct);
-    if (isPromised && !pattern.isMisfit) check(false, protectionOf(lapse, entry), describe);
+      change === 'replace' ? !isOwnClient : isSuspect && (!isOwnClient || isDistinct);
+    if (isPromised && hold.isAcquired && !pattern.isMisfit)
+      check(false, protectionOf(lapse, entry), describe);
     this.unguardedCount += 1;
   }
 
