@@ -29,7 +29,10 @@ import(program)
     (failure) => {
       // Without a build, the import above fails, and the message ends with the name of this file.
       if (!/fencepost\.js$/.test(failure.message)) throw failure;
-      process.stderr.write('fencepost: not built yet; run "npm install" in the package folder\n');
+      process.stderr.write(
+        'fencepost: not built yet; run "npm install" in the package folder, ' +
+          'or install the archive fencepost-VERSION.tgz instead (docs/install.md)\n',
+      );
       process.exit(1);
     },
   )

@@ -1,5 +1,5 @@
 import fs from 'node:fs';
-import { SourceMap } from 'node:module';
+import { isBuiltin, SourceMap } from 'node:module';
 import { dirname, join, resolve } from 'node:path';
 import { expect, test } from 'vitest';
 import { getBuiltModule, readBuiltModules } from './harness/built-code.ts';
@@ -26,7 +26,7 @@ test.each([
   ['cli/locks/lock-actions.js', /lock-views/, /level\/|pino|zod|src\/server|cli\/run/],
   ['cli/run/run.js', /run\/job/, /ioredis\/|level\/|src\/server/],
   ['cli/run/job-guard.js', /job-processes/, /node_modules|src\/client/],
-  ['cli/operate/serve.js', /classic-level/, /ioredis\/|zod/],
+  ['cli/operate/serve.js', /level-state/, /ioredis\/|zod/],
 ])("the chunks of %s don't bring the code of other commands", (file, own, others) => {
   expect(loadedBy(file)).toMatch(own);
   expect(loadedBy(file)).not.toMatch(others);
@@ -62,10 +62,30 @@ test('a source map leads from a chunk to the line in src', () => {
   });
 });
 
+const names = modules.flatMap(
+  ({ source }) => /.*node_modules\/((?:@[^/]+\/)?[^/]+)/.exec(source)?.[1] ?? [],
+);
+
+test('every package in the build is a dependency that scanners see, and is in the archive', () => {
+  const { packages } = JSON.parse(read('package-lock.json'));
+  expect(names).toEqual(expect.arrayContaining(['hono', 'pino']));
+  expect(names.filter((name) => packages[`node_modules/${name}`].dev)).toEqual([]);
+  const { dependencies, bundleDependencies } = JSON.parse(read('package.json'));
+  expect(bundleDependencies).toEqual(Object.keys(dependencies));
+});
+
+test('the build loads only declared packages, as Yarn demands', () => {
+  const { dependencies } = JSON.parse(read('package.json'));
+  const loads = /^import [^"]*"([^".][^"]*)"|\b__require\("([^".][^"]*)"\)/gm;
+  const loaded = [...new Set(modules.map(({ path }) => path))]
+    .flatMap((path) => [...read(path).matchAll(loads)].map((found) => found[1] ?? found[2] ?? ''))
+    .filter((name) => !isBuiltin(name));
+  expect(loaded).toContain('level');
+  // `debug` continues without this one.
+  expect(loaded.filter((name) => !(name in dependencies) && name !== 'supports-color')).toEqual([]);
+});
+
 test('every package in the build has its licence there', () => {
-  const names = modules.flatMap(
-    ({ source }) => /.*node_modules\/((?:@[^/]+\/)?[^/]+)/.exec(source)?.[1] ?? [],
-  );
   expect(names).toEqual(expect.arrayContaining(['@hono/zod-openapi', '@hono/zod-validator']));
   const notices = read('dist/LICENSES.txt').split(/^======== /m);
   for (const name of new Set(names)) {

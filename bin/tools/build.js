@@ -34,10 +34,10 @@ const build = await rolldown({
   input: Object.fromEntries(modules.map((path) => [path.slice(0, -3), join(source, path)])),
   platform: 'node',
   transform: { target: 'node20.6' },
-  // The package `debug` uses this one only if it happens to be installed.
-  external: ['supports-color'],
+  // `level` has native code. `debug` uses `supports-color` only if that happens to be installed.
+  external: ['level', 'supports-color'],
   preserveEntrySignatures: 'strict',
-  plugins: [ownUrls(), nativeCode(), withoutLocales()],
+  plugins: [ownUrls(), withoutLocales()],
   checks: { pluginTimings: false },
   onLog: (level, log, handle) => handle(level === 'warn' ? 'error' : level, log),
 });
@@ -116,24 +116,6 @@ function ownUrls() {
         const up = posix.relative(posix.dirname(fileName), '.');
         return { code: code.replaceAll(mark, up), map: null };
       },
-    },
-  };
-}
-
-/**
- * Leaves out the file that looks for LevelDB's native code in its own folder.
- *
- * @returns {Plugin}
- */
-function nativeCode() {
-  return {
-    name: 'native-code',
-    resolveId: {
-      filter: { id: /^\.\/binding$/ },
-      handler: (_, importer) =>
-        importer?.includes('classic-level')
-          ? { id: 'classic-level/binding.js', external: true }
-          : null,
     },
   };
 }

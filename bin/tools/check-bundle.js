@@ -1,7 +1,6 @@
 /*
  * Runs before `npm pack`. npm bundles the dependencies as it finds them in `node_modules`, and
- * silently omits missing ones. The build compiles in some development dependencies, too. This
- * fails unless all of them are those of `package-lock.json`.
+ * silently omits missing ones. This fails unless all of them are those of `package-lock.json`.
  */
 import { existsSync, readdirSync, readFileSync, realpathSync } from 'node:fs';
 import { join } from 'node:path';
@@ -9,8 +8,7 @@ import { isDeepStrictEqual } from 'node:util';
 
 const { packages } = readJson('package-lock.json');
 const problems = Object.entries(packages)
-  // The build itself fails if it misses a development dependency.
-  .filter(([path, { dev }]) => path !== '' && (!dev || existsSync(path)))
+  .filter(([path, { dev }]) => path !== '' && !dev)
   .flatMap(([path, { version }]) => problemsOf(path, version));
 if (!isDeepStrictEqual(readJson('package.json').dependencies, packages[''].dependencies)) {
   problems.push('package.json has other dependencies than package-lock.json');

@@ -1,30 +1,38 @@
 /*
- * The package's `prepare` script. npm runs it after `npm install` in a clone, and in the temporary
- * clone from which it installs a git URL.
+ * The package's `prepare` script. It runs after `npm install` in a clone, and in the temporary clone
+ * from which npm, pnpm or Yarn installs a git URL.
  */
 import { spawnSync } from 'node:child_process';
-import { existsSync, lstatSync, mkdirSync, realpathSync, unlinkSync } from 'node:fs';
+import { existsSync, lstatSync, mkdirSync, readFileSync, realpathSync, unlinkSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 
 const { env } = process;
 const isGlobal = env.npm_config_global === 'true' || env.npm_config_location === 'global';
+const isOtherTool = /^(pnpm|yarn)\//.test(env.npm_config_user_agent ?? '');
 const hasCompiler = () => existsSync('node_modules/typescript');
 
 if (existsSync('src')) {
   // With `-g`, or from another project, npm links to the clone without installing anything in it.
   const isLinked =
     isGlobal || realpathSync(env.npm_config_local_prefix ?? '.') !== realpathSync('.');
-  if (isLinked && !hasCompiler()) npm('ci --include=dev --ignore-scripts');
+  // With `NODE_ENV=production`, pnpm omits the compiler even to build a git URL.
+  if ((isLinked || isOtherTool) && !hasCompiler()) npm('ci --include=dev --ignore-scripts');
   // `npm ci --omit=dev` has no compiler, and keeps the existing build.
   if (hasCompiler()) npm('run --silent build');
   if (isGlobal && isPackingGitUrl()) removeLinkToClone();
+  if (packsWithoutBundle()) unbundle();
 }
 
 /** @param {string} command */
 function npm(command) {
   const here = '--global=false --location=project --prefix=.';
   const { status } = spawnSync(`npm ${command} ${here}`, { stdio: 'inherit', shell: true });
-  if (status !== 0) process.exit(status ?? 1);
+  if (status === 0) return;
+  const archive = `fencepost-${env.npm_package_version}.tgz`;
+  process.stderr.write(
+    `fencepost: the build failed; install the archive ${archive} instead (docs/install.md)\n`,
+  );
+  process.exit(status ?? 1);
 }
 
 /** npm sets the second variable only for the `npm install` that it starts in the clone. */
@@ -51,4 +59,19 @@ function removeLinkToClone() {
   if (!existsSync(folder) || realpathSync(folder) !== realpathSync('.')) return;
   unlinkSync(folder);
   mkdirSync(folder);
+}
+
+/**
+ * Returns whether this is the temporary clone of pnpm 10 or older, or of Yarn 1. Neither can pack
+ * `bundleDependencies`: Yarn fails, and pnpm installs the package without its dependencies.
+ */
+function packsWithoutBundle() {
+  return isOtherTool && /[\\/](_tmp_\d+_[0-9a-f]+|[^\\/]+\.prepare)$/.test(process.cwd());
+}
+
+/** Leaves it to the package manager to install the dependencies. */
+function unbundle() {
+  const manifest = JSON.parse(readFileSync('package.json', 'utf8'));
+  delete manifest.bundleDependencies;
+  writeFileSync('package.json', `${JSON.stringify(manifest, null, 2)}\n`);
 }

@@ -1,13 +1,14 @@
-import { mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { existsSync, mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { afterAll, beforeAll, describe, expect, test, vi } from 'vitest';
 import { copyWorkingTree, shell } from '../harness/clone.ts';
+import { findFreePort } from '../harness/free-port.ts';
 import { repositoryFolder } from '../harness/product.ts';
 import { RunningProcess } from '../harness/running-process.ts';
 import { startServer } from '../harness/server-process.ts';
 
-/** Installs the package in the ways that docs/install.md lists, with the npm on the path. */
+/** Installs the package in the ways that docs/install.md lists. npm is the one on the path. */
 vi.setConfig({ testTimeout: 600_000, hookTimeout: 600_000 });
 
 const root = repositoryFolder();
@@ -56,7 +57,8 @@ async function expectToWork(project: string, fencepost: string): Promise<void> {
     const piped = `printf 'lock a 60000\\nunlock a\\nlock a 60000\\n' | ${fencepost} shell`;
     expect(await shell(project, piped, { FENCEPOST_NODES: node })).toMatch(/ 2\n$/);
   } finally {
-    await dev.end('SIGINT');
+    // Yarn 4 passes only this signal on.
+    await dev.end('SIGTERM');
   }
 }
 
@@ -84,6 +86,88 @@ describe.each(Object.entries(sources))('from %s', (_, source) => {
     await shell(project, install);
     await expectToWork(project, join(project, 'global/bin/fencepost'));
   });
+});
+
+/** The settings are those that docs/reference/platforms.md asks for. */
+const otherManagers = [
+  {
+    name: 'pnpm',
+    from: 'pnpm@10.34.11',
+    settings: 'pnpm-workspace.yaml',
+    list: 'onlyBuiltDependencies',
+  },
+  { name: 'pnpm', from: 'pnpm@12.31.0', settings: 'pnpm-workspace.yaml', list: 'allowBuilds' },
+  { name: 'yarn', from: 'yarn@1.22.22' },
+  {
+    name: 'yarn',
+    from: '@yarnpkg/cli-dist@4.19.0',
+    settings: '.yarnrc.yml',
+    list: 'approvedGitRepositories',
+  },
+];
+
+describe.each(otherManagers)('with $from', ({ name, from, settings, list }) => {
+  let manager: string;
+  let daemon: RunningProcess;
+  let url: string;
+
+  // Yarn 4 takes no `git+file:` URL.
+  beforeAll(async () => {
+    const tools = createProject();
+    await shell(tools, `npm install ${from}`);
+    const registry = (await shell(tools, 'npm config get registry')).trim();
+    const variable = from.startsWith('yarn@') ? 'YARN_REGISTRY' : 'YARN_NPM_REGISTRY_SERVER';
+    // With `CI`, these tools refuse to change a lock file.
+    const env = `env -u CI ${variable}=${registry} PATH="${tools}/node_modules/.bin:$PATH"`;
+    manager = `${env} HOME='${tools}' ${name}`;
+    await shell(tools, `git clone -q --bare '${clone}' fencepost.git`);
+    const port = await findFreePort();
+    const flags = ['--listen=127.0.0.1', `--port=${port}`, '--export-all', `--base-path=${tools}`];
+    const program = join((await shell(tools, 'git --exec-path')).trim(), 'git-daemon');
+    daemon = new RunningProcess({ command: [program, '--verbose', ...flags] });
+    await vi.waitUntil(() => daemon.output.includes('Ready'), { timeout: 30_000 });
+    const commit = (await shell(clone, 'git rev-parse HEAD')).trim();
+    url = `git://127.0.0.1:${port}/fencepost.git#${commit}`;
+  });
+
+  afterAll(() => daemon.end('SIGTERM'));
+
+  async function expectToInstall(project: string, source: string): Promise<void> {
+    // As in a Dockerfile. pnpm then omits the development dependencies of a git URL.
+    await shell(project, `${manager} add 'fencepost@${source}'`, { NODE_ENV: 'production' });
+    const isLinked = existsSync(join(project, 'node_modules'));
+    const command = isLinked ? 'node_modules/.bin/fencepost' : `${manager} fencepost`;
+    const fencepost = join(project, 'fencepost');
+    writeFileSync(fencepost, `#!/bin/sh\ncd '${project}' && exec ${command} "$@"`, { mode: 0o755 });
+    await expectToWork(project, fencepost);
+    writeFileSync(join(project, 'program.mjs'), program);
+    const node = isLinked ? 'node' : `${manager} node`;
+    expect(await shell(project, `${node} program.mjs`)).toBe(programOutput);
+  }
+
+  test('the archive works as a dependency', async () => {
+    await expectToInstall(createProject(), `file:${archive()}`);
+  });
+
+  test('a git URL works as a dependency', async () => {
+    const project = createProject();
+    const entries = {
+      onlyBuiltDependencies: [`fencepost@git+${url}`],
+      allowBuilds: { [`fencepost@git+${url}`]: true },
+      approvedGitRepositories: [url.replace(/#.*/, '')],
+    };
+    const allowed = Object.entries(entries).filter(([key]) => key === list);
+    if (settings)
+      writeFileSync(join(project, settings), JSON.stringify(Object.fromEntries(allowed)));
+    await expectToInstall(project, url);
+  });
+});
+
+test('a clone that cannot be built names the archive', async () => {
+  const broken = createProject();
+  await shell(clone, `cp -r bin package.json '${broken}'`);
+  await shell(broken, 'mkdir -p src node_modules/typescript');
+  await expect(shell(broken, 'npm run prepare')).rejects.toThrow(`fencepost-${version}.tgz`);
 });
 
 /** Runs a script in a network namespace that has only a loopback interface. */

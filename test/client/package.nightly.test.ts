@@ -197,10 +197,7 @@ describe('the bundled dependencies', () => {
     ['', 'true'],
     ['node_modules/a is missing', 'rm -r node_modules'],
     ['has version 2 instead of 1', `echo '{"version":"2"}' > node_modules/a/package.json`],
-    [
-      'd has version 2',
-      `mkdir node_modules/d; echo '{"version":"2"}' > node_modules/d/package.json`,
-    ],
+    ['', `mkdir node_modules/d; echo '{"version":"2"}' > node_modules/d/package.json`],
     ['@b/c is not in the lock file', 'mkdir -p node_modules/a/node_modules/@b/c'],
     ['is behind a link', 'mv node_modules other && ln -s other node_modules'],
     ['package.json has other dependencies', 'echo {} > package.json'],

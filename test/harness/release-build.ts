@@ -70,7 +70,7 @@ export async function buildRelease(release: Release): Promise<string> {
 
 /**
  * Returns the folders of the packages that a release loads, relative to this checkout. Today's
- * archive lacks those that only its bundle needs.
+ * archive may lack some of them.
  */
 export function packageFoldersOf(build: string): readonly string[] {
   const namesIn = (folder: string): string[] => Object.keys(manifestIn(folder)?.dependencies ?? {});
