@@ -200,7 +200,7 @@ test('a cluster of 0.6.0 moves to the Linux archive, under load', async () => {
 
 test('a node goes back to 0.6.0', async () => {
   await onWorkstation(`scp fencepost-*.tgz ${third.address}:`);
-  await on([third], blocksOf('Back to 0.6.0', '../reference/old-upgrades').join(''));
+  await on([third], blockWith('--force ./fencepost-0.6.0.tgz', '../../CHANGELOG'));
   await waitForCluster();
   expect(await on([third], 'fencepost --version')).toEqual(['0.6.0\n']);
   expect((await runtimes())[2]).toBe('/opt/node/bin/node\n');

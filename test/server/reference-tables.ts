@@ -127,7 +127,7 @@ const limitRows: Readonly<Record<string, readonly (readonly string[])[]>> = {
     ['The length of a key, channel or pattern', bytes(limits.keyBytesMax), refused],
     ['The length of a hash field or set member', bytes(limits.keyBytesMax), refused],
     [
-      'The length of [a key from an earlier release](old-upgrades.md#long-keys), ' +
+      'The length of [a key from an earlier release](../../CHANGELOG.md#long-keys), ' +
         'which you can still read, extend or delete',
       bytes(limits.storedKeyBytesMax),
       refused,

@@ -14,7 +14,7 @@ const slow = { timeout: 600_000 };
 const setup = blocksOf('Change the cluster').join('');
 const untilOk = 'fencepost cluster status --wait';
 const loadUsers = () => oldBlocksOf('Change the users', 'users').join('');
-const backToNpm = blocksOf('Back to 0.6.0', '../reference/old-upgrades').join('');
+const backToNpm = blockWith('--force ./fencepost-0.6.0.tgz', '../../CHANGELOG');
 const downgrade = backToNpm.replace('0.6.0', '0.5.0');
 const addSetting = `echo 'maxclients 999' >> fencepost/fencepost.conf; ${setup}`;
 
