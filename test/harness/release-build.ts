@@ -23,7 +23,7 @@ export const releases = {
 export type Release = keyof typeof releases;
 
 /** The release from which a cluster upgrades to this build one node at a time. */
-export const lastRelease = '61daf2e3' satisfies Release;
+export const lastRelease = '79c9d585' satisfies Release;
 
 /** 0.6.0, the last release without a Linux archive. */
 export const lastNpmRelease = 'c1d39984' satisfies Release;

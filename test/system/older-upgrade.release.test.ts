@@ -1,8 +1,16 @@
 import { test } from 'vitest';
 import { upgradeUnderLoad } from './rolling-upgrade.ts';
 
-test.for(['cbe0c65c', 'c1d39984', '19817d46', '70d69a75', '08eebd17', '16c10793'] as const)(
-  'a cluster of %s goes through 61daf2e3 without a client error',
+test.for([
+  'cbe0c65c',
+  '61daf2e3',
+  'c1d39984',
+  '19817d46',
+  '70d69a75',
+  '08eebd17',
+  '16c10793',
+] as const)(
+  'a cluster of %s goes through 79c9d585 without a client error',
   { timeout: 1_800_000 },
   (release, context) => upgradeUnderLoad(release, context),
 );

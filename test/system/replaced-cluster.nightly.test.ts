@@ -4,7 +4,7 @@ import { expect, onTestFinished, test } from 'vitest';
 import { type ClusterStatus, clusterStatusOf } from '../../src/client/cluster-status.ts';
 import { NodeGroup } from '../harness/node-group.ts';
 import { repositoryFolder } from '../harness/product.ts';
-import { buildRelease, lacksRelease, lastRelease } from '../harness/release-build.ts';
+import { buildRelease, lacksRelease } from '../harness/release-build.ts';
 import { runFencepost } from '../harness/run-command.ts';
 
 const patient = { timeout: 60_000, interval: 200 };
@@ -37,11 +37,12 @@ test('a node that has copied the restored data stops old nodes, also alone', slo
   await expectDead(group, [3]);
 });
 
-test.skipIf(lacksRelease(lastRelease)).each([[[1]], [[1, 4]]])(
-  'each of the nodes %j names the old nodes of the last release',
+// 0.7.0 is the last release whose nodes don't mark themselves as superseded.
+test.skipIf(lacksRelease('61daf2e3')).each([[[1]], [[1, 4]]])(
+  'each of the nodes %j names the old nodes of 0.7.0',
   slow,
   async (ids) => {
-    const release = await buildRelease(lastRelease);
+    const release = await buildRelease('61daf2e3');
     const group = await startOldCluster(release);
     await group.addPlace(4);
     group.useBuild(repositoryFolder());

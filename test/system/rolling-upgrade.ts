@@ -34,7 +34,8 @@ const stepsFrom = {
   '70d69a75': lastTwo,
   '19817d46': [lastStep],
   c1d39984: [lastStep],
-  '61daf2e3': [],
+  '61daf2e3': [lastStep],
+  '79c9d585': [],
 } satisfies Partial<Record<Release, readonly Step[]>>;
 
 /**
