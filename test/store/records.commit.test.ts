@@ -8,6 +8,7 @@ import { FencepostClient } from '../../src/index.ts';
 import { Keyspace } from '../../src/keyspace/keyspace.ts';
 import { findTakenUntilMs } from '../../src/policies/redlock/overwritten-lease.ts';
 import { readBackup } from '../../src/recovery/restore.ts';
+import { fencepostVersion } from '../../src/telemetry/version.ts';
 import { NodeGroup } from '../harness/node-group.ts';
 import { buildRelease, lacksRelease } from '../harness/release-build.ts';
 import { runFencepost } from '../harness/run-command.ts';
@@ -16,18 +17,21 @@ import { pack, unpack } from './packed-folder.ts';
 import { temporaryFolder } from './temporary-folder.ts';
 
 /*
- * The sample has the records that 0.8.0 has introduced: `backup` is from a restored cluster, and
- * `replaced` is the data folder of an old node. `DATA_FOLDER_WRITE=1` writes a missing sample.
+ * The samples have the records that 0.8.0 has introduced: `backup` is from a restored cluster, and
+ * `replaced` is the data folder of an old node. 0.9.0 has added the job's clock to the record of a
+ * hold. `DATA_FOLDER_WRITE=1` writes a missing sample of this version.
  */
-const sample = new URL('./records-0.8.0.json.gz', import.meta.url);
+const versions = ['0.8.0', '0.9.0'];
+const sampleOf = (version: string) => new URL(`./records-${version}.json.gz`, import.meta.url);
+const sample = sampleOf(fencepostVersion);
 const dayMs = 86_400_000;
 
 if (process.env.DATA_FOLDER_WRITE === '1' && !fs.existsSync(sample)) {
   test('writes the sample', { timeout: 120_000 }, writeSample);
 }
 
-test('this build reads the predecessors and the taken key of 0.8.0', async () => {
-  const [meta, data] = (await readBackup(unpacked('backup'))).partitions;
+test.for(versions)('this build reads the predecessors and the taken key of %s', async (version) => {
+  const [meta, data] = (await readBackup(unpacked(version, 'backup'))).partitions;
   const predecessor = expect.stringMatching(/^[\da-f]{32}@127[\d.]+:\d+$/);
   expect(predecessorsOf(meta?.committed)).toEqual([predecessor, predecessor, predecessor]);
   assert(data !== undefined);
@@ -36,22 +40,29 @@ test('this build reads the predecessors and the taken key of 0.8.0', async () =>
   expect((untilMs - data.timeMs) / dayMs).toBeCloseTo(1);
 });
 
-test("a node that 0.8.0 has marked as superseded doesn't start", async () => {
+test.for(versions)("a node that %s has marked as superseded doesn't start", async (version) => {
   const group = await NodeGroup.choose({ nodeCount: 1 });
   onTestFinished(() => group.stop());
-  const result = await group.runUntilExit({ port: group.portOf(1), folder: unpacked('replaced') });
+  const result = await group.runUntilExit({
+    port: group.portOf(1),
+    folder: unpacked(version, 'replaced'),
+  });
   expect(result.stdout + result.stderr).toContain('delete the file superseded-1');
   expect(result.code).toBe(64);
 });
 
-test.for(['this build', '0.7.0'])(
-  "%s serves the restored data of 0.8.0, with a cron job's hold",
+test.for([
+  ['this build', '0.8.0', undefined],
+  ['this build', '0.9.0', undefined],
+  ['0.8.0', '0.9.0', '79c9d585'],
+] as const)(
+  "%s serves the restored data of %s, with a cron job's hold",
   { timeout: 600_000 },
-  async (name, { skip }) => {
-    skip(name === '0.7.0' && lacksRelease('61daf2e3'));
-    const build = name === '0.7.0' ? { build: await buildRelease('61daf2e3') } : {};
+  async ([, version, release], { skip }) => {
+    skip(release !== undefined && lacksRelease(release));
+    const build = release === undefined ? {} : { build: await buildRelease(release) };
     const dataFolder = temporaryFolder();
-    await run('restore', unpacked('backup'), '--data', dataFolder);
+    await run('restore', unpacked(version, 'backup'), '--data', dataFolder);
     const server = await startServer({ dataFolder, ...build });
     onTestFinished(async () => void (await server.stop()));
     const client = new FencepostClient({ nodes: [`127.0.0.1:${server.port}`] });
@@ -62,9 +73,9 @@ test.for(['this build', '0.7.0'])(
   },
 );
 
-function unpacked(name: string): string {
+function unpacked(version: string, name: string): string {
   const folder = temporaryFolder();
-  unpack(fs.readFileSync(sample), folder);
+  unpack(fs.readFileSync(sampleOf(version)), folder);
   return join(folder, name);
 }
 
