@@ -5,7 +5,7 @@ import { Draft } from '../../../src/cli/setup/draft.ts';
 import { addRevision } from '../../../src/cli/setup/revisions.ts';
 import { temporaryFolder } from '../../store/temporary-folder.ts';
 
-/** What 0.9.0 has written for `contentWith('first')`. A machine's files must give the same hashes. */
+/** 0.9.0 wrote this for the secret `first`. A machine's files must give the same hashes. */
 const sample = fs.readFileSync(new URL('seen-0.9.0.txt', import.meta.url), 'utf8');
 
 function contentWith(secret: string) {
