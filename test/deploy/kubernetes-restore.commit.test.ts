@@ -11,8 +11,11 @@ import { temporaryFolder } from '../store/temporary-folder.ts';
 
 /* `npm run guests -- kubernetes` runs the script with the real kubectl. */
 
-test('the restore script waits, and keeps the current users, without requirepass', () =>
-  expectRestore('yes'));
+test(
+  'the restore script waits, and keeps the current users, without requirepass',
+  { tags: 'nightly' },
+  () => expectRestore('yes'),
+);
 
 test('it also works with the role that 0.6.0 needed', { tags: 'nightly' }, () =>
   expectRestore('no'),

@@ -68,7 +68,7 @@ test('a single node that pauses before its first tick grants locks', async () =>
   expect(await client.send('SET', 'lock', 'me', 'NX', 'PX', '60000')).toBe('OK');
 });
 
-test('renewals that take several turns after a pause prevent the expiry', () =>
+test('renewals that take several turns after a pause prevent the expiry', { tags: 'nightly' }, () =>
   untilInTime(async (attempt) => {
     const client = await Connection.open(server.port);
     const keys = Array.from({ length: 3_000 }, (_, number) => `many:${attempt}:${number}`);
@@ -91,7 +91,8 @@ test('renewals that take several turns after a pause prevent the expiry', () =>
     }
     expect(lostCount).toBe(0);
     return undefined;
-  }));
+  }),
+);
 
 test("a lease that wasn't renewed expires after the pause", { tags: 'nightly' }, async () => {
   const [client] = await open(1);

@@ -57,7 +57,9 @@ test.each<[string, (checker: AsyncWaitChecker) => void]>([
   expect(checker.leftCount).toBe(1);
 });
 
-test('a short simulation serves, cancels and revokes waits while leaders change', async () => {
+test('a short simulation serves, cancels and revokes waits while leaders change', {
+  tags: 'nightly',
+}, async () => {
   const options = { seed: 1, nodeCount: 3, focus: 'async-waits', trace: undefined } as const;
   const pace = { faults: ['crash', 'transfer', 'link-reset'], faultEveryMs: 10_000 } as const;
   const fields = { ...pace, safetyMs: 61_000, thinkMs: 400, connectionLimits: smallBuffers };

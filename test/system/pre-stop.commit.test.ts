@@ -39,7 +39,9 @@ test('pre-stop waits while the majority needs the node, says why, and gives up',
   expect(await dead).toMatchObject({ code: 0, stdout: expect.stringContaining('no reply') });
 });
 
-test('the first node of a growing cluster stays until the third one votes', async () => {
+test('the first node of a growing cluster stays until the third one votes', {
+  tags: 'nightly',
+}, async () => {
   const growing = await NodeGroup.start({ nodeCount: 1, args: ['--http-port=-1'] });
   onTestFinished(() => growing.stop());
   const change = async (...args: string[]) =>

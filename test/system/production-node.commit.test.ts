@@ -50,12 +50,16 @@ describe.skipIf(process.platform !== 'linux')('an installed node', { timeout: 40
     expect(await call('INCR n')).toContain('11');
   });
 
-  test("isn't restored again from a copy of the folder, even while it is stopped", async () => {
-    await site.on(1, 'systemctl stop');
-    expect(await site.paste(`cd ../copy; ${restore}`)).toContain('already been restored');
-    await untilOk();
-    expect(await call('GET n')).toContain('11');
-  });
+  test(
+    "isn't restored again from a copy of the folder, even while it is stopped",
+    nightly,
+    async () => {
+      await site.on(1, 'systemctl stop');
+      expect(await site.paste(`cd ../copy; ${restore}`)).toContain('already been restored');
+      await untilOk();
+      expect(await call('GET n')).toContain('11');
+    },
+  );
 
   test('refuses the restore for an outage that is over', nightly, async () => {
     await site.on(1, 'systemctl stop');
