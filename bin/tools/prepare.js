@@ -1,9 +1,17 @@
 /*
- * The package's `prepare` script. It runs after `npm install` in a clone, and in the temporary clone
- * from which npm, pnpm or Yarn installs a git URL.
+ * The package's `prepare` script. It runs after `npm install` in a clone, and in the temporary
+ * clone from which npm, pnpm or Yarn installs a git URL.
  */
 import { spawnSync } from 'node:child_process';
-import { existsSync, lstatSync, mkdirSync, readFileSync, realpathSync, unlinkSync, writeFileSync } from 'node:fs';
+import {
+  existsSync,
+  lstatSync,
+  mkdirSync,
+  readFileSync,
+  realpathSync,
+  unlinkSync,
+  writeFileSync,
+} from 'node:fs';
 import { join } from 'node:path';
 
 const { env } = process;
