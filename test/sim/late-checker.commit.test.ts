@@ -1,7 +1,7 @@
 import { describe, expect, test } from 'vitest';
 import { packStrings } from '../../src/keyspace/collections/packed.ts';
 import type { AppliedEffect } from '../../src/keyspace/effect.ts';
-import { error, OK, type Reply } from '../../src/resp/reply.ts';
+import { error, NULL, OK, type Reply } from '../../src/resp/reply.ts';
 import type { OpaquePacket } from '../../src/transport/packet.ts';
 import { checkCertainty } from './certainty.ts';
 import { type Journey, LateChecker } from './late-checker.ts';
@@ -103,6 +103,22 @@ function overtake(times: Omit<Times, 'sentMs'>, ranMs: number, passMs?: readonly
 }
 
 describe('LateChecker', () => {
+  test.each([
+    [700, false],
+    [500, true],
+  ])('after a reply without an effect at %i ms, a pipeline is overtaken: %s', (atMs, isLate) => {
+    const { send } = start();
+    const connection = {};
+    const first = send({ sentMs: 0, hungUpMs: 800 }, { kind: 'del' }, connection);
+    const second = send({ sentMs: 0, hungUpMs: 800 }, {}, connection);
+    if (atMs < 600) first.reply(atMs, NULL);
+    send({ sentMs: 600 }).run(601);
+    if (atMs > 600) first.reply(atMs, NULL);
+    second.pass(900, 901);
+    const run = expect(() => second.run(902));
+    (isLate ? run : run.not).toThrow(overwrites);
+  });
+
   test.each<[string, Parameters<typeof overtake>]>([
     ['its client hung up during a pause', [{ hungUpMs: 500, pauseMs: [0, 1_000] }, 1_000]],
     ['its client hung up before its node passed it on', [{ hungUpMs: 500 }, 902, [900, 901]]],

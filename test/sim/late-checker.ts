@@ -131,6 +131,7 @@ export class LateChecker {
   readonly #partitionId: number;
   readonly #replicas = new LateReplicas();
   readonly #sent = new Map<number, Sent>();
+  readonly #byJourney = new WeakMap<Journey, Sent>();
   readonly #passes = new WeakMap<OpaquePacket, Pass>();
   /** The committed writes of each key or element. */
   readonly #histories = new Map<string, Run[]>();
@@ -177,7 +178,9 @@ export class LateChecker {
     const outcome = { passes: [], run: undefined, isRefused: false };
     const previous = this.#acknowledged.get(connection);
     const findApplied = this.#replicas.progressOf(nodeId);
-    this.#sent.set(write.id, { write, journey, connection, previous, findApplied, ...outcome });
+    const sent: Sent = { write, journey, connection, previous, findApplied, ...outcome };
+    this.#sent.set(write.id, sent);
+    this.#byJourney.set(journey, sent);
   }
 
   packetSent(packet: OpaquePacket): void {
@@ -233,6 +236,11 @@ export class LateChecker {
   written(journey: Journey, reply: Reply): void {
     const nowMicros = this.#options.nowMicros();
     if (journey.hungUpAtMicros <= nowMicros) return;
+    // A write that changes nothing isn't in the log, but it too starts its pipeline in time.
+    const sent = reply.kind === 'null' ? this.#byJourney.get(journey) : undefined;
+    if (sent !== undefined && this.#findLateness(sent, nowMicros) === undefined) {
+      this.#inTime.set(sent.connection, this.#entry);
+    }
     const isLate = reportsDelay(journey.args, reply);
     if (!isLate && nowMicros - journey.arrivesAtMicros <= pauseMicros) return;
     if (this.#mayBeOverdue(journey, nowMicros)) return;
