@@ -87,7 +87,7 @@ export class ClientWaits {
       if (request.wait.endMs > nowMs) {
         if (chainOf(request).share?.isLeaving !== true) continue;
         request.wait.endMs = nowMs;
-        replaceTimeout(request, NONE);
+        this.#replaceTimeout(request, NONE);
       }
       // The deadline moves while the request waits for anything but a leader.
       const isOverdue =
@@ -114,7 +114,7 @@ export class ClientWaits {
     if (!request.isOpenWait || (request.wait.endMs ?? Number.POSITIVE_INFINITY) <= nowMs)
       return false;
     request.wait.endMs = nowMs;
-    if (reply !== undefined) replaceTimeout(request, reply);
+    if (reply !== undefined) this.#replaceTimeout(request, reply);
     if (request.state === 'parked') this.#askToAnswer(request);
     return true;
   }
@@ -174,6 +174,20 @@ export class ClientWaits {
     }
   }
 
+  #replaceTimeout(request: Request, replacement: Reply): void {
+    // `KLOCK … GET` returns a map with the holder instead of nil.
+    const timeouts: readonly Reply['kind'][] = ['null', 'null-array', 'map'];
+    request.addStep((reply, next) => {
+      if (!timeouts.includes(reply.kind)) return next(reply);
+      // The client would take the reply to a later request for the missing one.
+      if (replacement === NONE) {
+        this.#dropAfter(request);
+        chainOf(request).share?.closeAfterReply();
+      }
+      next(replacement);
+    });
+  }
+
   /** Drops the last request first, so that none becomes free to start. */
   #dropAfter(request: Request): void {
     for (let last = request.chain?.last; last !== undefined && last !== request; ) {
@@ -211,12 +225,6 @@ export class ClientWaits {
     });
     queueOf(request).submit(end, share);
   }
-}
-
-function replaceTimeout(request: Request, replacement: Reply): void {
-  // `KLOCK … GET` returns a map with the holder instead of nil.
-  const timeouts: readonly Reply['kind'][] = ['null', 'null-array', 'map'];
-  request.addStep((reply, next) => next(timeouts.includes(reply.kind) ? replacement : reply));
 }
 
 function keysOfWait({ command, work }: Request): readonly ByteString[] {

@@ -20,6 +20,8 @@ interface ShareOwner {
   readonly onChange: () => void;
   /** Whether the client itself delays its requests: it waits for keys, or doesn't read. */
   readonly isOwnDelay: () => boolean;
+  /** Makes the connection run no further requests. */
+  readonly closeAfterReply: () => void;
 }
 
 /**
@@ -51,6 +53,7 @@ export class Share {
    */
   scriptsCheckedBytes = 0;
   readonly isOwnDelay: ShareOwner['isOwnDelay'];
+  readonly closeAfterReply: ShareOwner['closeAfterReply'];
   readonly #pool: SharePool;
   readonly #onChange: () => void;
   #count = 0;
@@ -65,10 +68,11 @@ export class Share {
   #pausedUntil: 'no-open-wait' | 'no-request' | undefined = undefined;
   #isPaused = false;
 
-  constructor(pool: SharePool, { onChange, isOwnDelay }: ShareOwner) {
+  constructor(pool: SharePool, { onChange, isOwnDelay, closeAfterReply }: ShareOwner) {
     this.#pool = pool;
     this.#onChange = onChange;
     this.isOwnDelay = isOwnDelay;
+    this.closeAfterReply = closeAfterReply;
   }
 
   get hasHungUp(): boolean {
