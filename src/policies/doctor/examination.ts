@@ -455,7 +455,7 @@ export class Examination {
       const lease = keyspace.findStored(db, key);
       const reading = { token: lease?.token ?? 0, atMs: keyspace.nowMs };
       state.recent.noteReading(this.#work.caller, key, reading);
-      if (lease === undefined) state.recent.noteMiss(this.sender, key, keyspace.nowMs);
+      if (lease === undefined) state.recent.noteMiss(this.sender, { db, key }, keyspace.nowMs);
       if (state.lapses.find(key) !== undefined) this.#examineCheck({ db, key }, lease);
     }
   }
@@ -476,15 +476,17 @@ export class Examination {
   /**
    * A client that acquires a key directly after it has missed it fills a cache, as Django's
    * `get_or_set` does. python-redis-lock sends the same commands, and passes for a cache too.
-   * A pool may use two connections. So may two workers of one host, but their owners are random.
+   * A pool may use two connections, but then looks like two workers of one host. So a miss of
+   * another connection counts only if the value isn't random, as most owners are.
    */
   #examineFill(call: Call): void {
     const { recent } = this.state;
     if (!recent.hasReadings) return;
+    const { db } = call;
     for (const key of this.#runner.keysOf(call).slice(0, limits.observationCountMax)) {
       const hasMissed = recent.hasRead(this.#work.caller, key, 0, this.keyspace.nowMs);
-      if (!hasMissed && !recent.hasMissed(this.sender, key, this.keyspace.nowMs)) continue;
-      const lease = this.keyspace.findStored(call.db, key);
+      if (!hasMissed && !recent.hasMissed(this.sender, { db, key }, this.keyspace.nowMs)) continue;
+      const lease = this.keyspace.findStored(db, key);
       if (lease === undefined || !isAcquired(lease)) continue;
       if (hasMissed || !looksRandom(lease.value)) this.#report.fill(lease);
     }

@@ -77,13 +77,13 @@ export class RecentRequests {
   }
 
   /** Records that one of the client's connections has read the key, and found it free. */
-  noteMiss(client: Client, key: ByteString, atMs: number): void {
-    if (key.length <= limits.lockBytesMax)
-      this.#misses.set(idOfMiss(client, key), atMs, weightOf(key));
+  noteMiss(client: Client, lock: Pick<Lease, 'db' | 'key'>, atMs: number): void {
+    if (lock.key.length <= limits.lockBytesMax)
+      this.#misses.set(idOfMiss(client, lock), atMs, weightOf(lock.key));
   }
 
-  hasMissed(client: Client, key: ByteString, nowMs: number): boolean {
-    return nowMs - (this.#misses.find(idOfMiss(client, key)) ?? -Infinity) <= limits.readingMs;
+  hasMissed(client: Client, lock: Pick<Lease, 'db' | 'key'>, nowMs: number): boolean {
+    return nowMs - (this.#misses.find(idOfMiss(client, lock)) ?? -Infinity) <= limits.readingMs;
   }
 
   noteRefusal(caller: Holder, key: ByteString, atMs: number): void {
@@ -151,8 +151,11 @@ function idOfReading(reader: Holder, key: ByteString): ByteString {
   return `${idOfProcess(reader)} ${key}`;
 }
 
-function idOfMiss({ host, name }: Client, key: ByteString): ByteString {
-  return `${host} ${name} ${key}`;
+function idOfMiss(
+  { host, user, name }: Client,
+  { db, key }: Pick<Lease, 'db' | 'key'>,
+): ByteString {
+  return `${host} ${user} ${name} ${db} ${key}`;
 }
 
 function idOfChecker({ host, name }: Client, key: ByteString): ByteString {

@@ -209,6 +209,8 @@ const findings: Record<string, Record<string, string>> = {
       b SET k y NX PX 30000; u DEL k`,
     'a late DEL of a pool that had missed the key long before': `u2 GET k; 60000;
       u SET k x NX PX 1000; 1500; b SET k y NX PX 30000; u DEL k`,
+    'a late DEL of a pool that has missed the key in another database': `u2 SELECT 1; ${poolFill};
+      u DEL k`,
     'a late DEL of a random owner, after a miss of the pool': `u2 GET k; u SET k A NX PX 1000; 1500;
       b SET k B NX PX 30000; u DEL k`,
   },
