@@ -2,7 +2,9 @@ import { once } from 'node:events';
 import { connect } from 'node:net';
 import fc from 'fast-check';
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
+import { timing } from '../../src/base/timing.ts';
 import { askOnce, Connection } from '../harness/connection.ts';
+import { untilInTime } from '../harness/in-time.ts';
 import { NodeGroup } from '../harness/node-group.ts';
 import { requestOf } from '../harness/request.ts';
 import { lacks } from '../harness/requirements.ts';
@@ -76,10 +78,29 @@ describe.skipIf(lacks('redis'))('a pipeline whose client leaves at once', () => 
 
   afterAll(() => Promise.all([redis?.stop(), single?.stop(), group?.stop()]));
 
+  /** Sums all nodes, because the leader may be the one that counts a follower's error. */
+  async function countLate() {
+    let count = 0;
+    for (const port of [single.port, ...group.ids.map((id) => group.portOf(id))]) {
+      const info = String(await askOnce({ port }, ['INFO', 'errorstats'], 30_000));
+      count += Number(/errorstat_LATE:count=(\d+)/.exec(info)?.[1] ?? 0);
+    }
+    return count;
+  }
+
   test.for(['one node', 'a follower'] as const)('leaves the keys of Redis on %s', async (name) => {
     const property = fc.asyncProperty(pipeline, ending, async (requests, how) => {
       const expected = await leave(redis.port, requests, how);
-      expect(await leave(ports[name], requests, how)).toEqual(expected);
+      await untilInTime(async () => {
+        const lateBefore = await countLate();
+        const startMs = performance.now();
+        const keys = await leave(ports[name], requests, how);
+        const tookMs = Math.round(performance.now() - startMs);
+        // A delayed command takes no lock for a client that has left, which Redis would do.
+        if (tookMs >= timing.pauseMs && (await countLate()) > lateBefore)
+          return { tooSlow: `LATE after ${tookMs} ms` };
+        expect(keys).toEqual(expected);
+      });
     });
     await fc.assert(property, { seed: seedOf(), numRuns: 40 });
   });

@@ -10,5 +10,6 @@ test('no request follows a wait if a tick ends it in the turn of a half-close', 
   cluster.run(100);
   cluster.beforeTick = () => client.connection.endInput();
   cluster.run(500);
+  expect(client.received).toBe('');
   expect(node.open().ask('EXISTS', 'after')).toEqual({ kind: 'integer', value: 0 });
 });
