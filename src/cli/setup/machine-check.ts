@@ -140,7 +140,8 @@ function compareParts(revision: string, listed: readonly string[]): Comparison {
   // An operator may have received a part, and changed or deleted it before the next setup.
   const old = had.at(-1)?.filter((part) => had[0]?.includes(part)) ?? [];
   const keepsOld = old.some((part) => unknown.map(nameOf).includes(nameOf(part)));
-  return { missing, isCertain: start >= 0 && (keepsOld || deleted.length > 0) };
+  // A deletion is never certain: this folder may have added the user, and not installed it yet.
+  return { missing, isCertain: start >= 0 && keepsOld };
 }
 
 /** Returns the same words as `partsOf` in `revisions.ts`. */

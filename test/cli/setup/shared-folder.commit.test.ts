@@ -45,7 +45,6 @@ async function pullAfter(change: string): Promise<void> {
 
 const changes = [
   ['archive', `echo fix > ${archive}`],
-  ['deletion of user:leaver', `sed -i '/^user leaver/d' ${users}`],
   ['user:leaver', `sed -i 's/^user leaver off/& ~a/' ${users}`],
   ['fencepost/cluster-secret', 'openssl rand -hex 32 >> fencepost/cluster-secret'],
 ];
@@ -107,6 +106,24 @@ test('a user that may have been received and deleted gets only a warning', night
   await pullAfter(`echo 'user guest off' >> ${users}`);
   sh(addUser);
   expect(await install('b')).toMatch(/warning: .* user:guest,/);
+});
+
+test('a user that a colleague has deleted gets a warning', nightly, async () => {
+  await pullAfter(`sed -i '/^user leaver/d' ${users}`);
+  sh(addUser);
+  expect(await install('b')).toMatch(/warning: .* deletion of user:leaver,/);
+});
+
+test('a user that was added before a pull is installed, as in 0.8.0', nightly, async () => {
+  await install('a');
+  sh(`cp -r a b; ${addUser}`);
+  await setup('b');
+  sh('cp b/revisions a');
+  sh(`echo max-ttl 5000 >> a/${config}`);
+  expect(await install('a')).toBe('');
+  sh(`cp a/revisions b; cp a/${config} b/fencepost`);
+  await install('b');
+  expect(sh(`cat etc/${users}`)).toContain('user new');
 });
 
 test("an outdated copy's commit doesn't disturb the complete folder", nightly, async () => {
