@@ -9,6 +9,10 @@ const status = 'fencepost call FENCEPOST STATUS';
 let site: Site;
 
 const processes = () => site.paste('cat "$SITE"/hosts/*.[123]/pid');
+const restoreWithoutLogin = `cd ../drill
+  sed -i '/"adminPasswords"/{n;s/".*"/"wrong"/}' history.json
+  echo wrong > admin.password; sed -i '/^user admin /d' fencepost/users.acl
+  sh restore-job/restore.sh 2>&1`;
 const untilOk = () => site.asAdmin('fencepost cluster status --wait');
 
 describe.skipIf(process.platform !== 'linux')('a restore', { timeout: 600_000 }, () => {
@@ -26,12 +30,22 @@ describe.skipIf(process.platform !== 'linux')('a restore', { timeout: 600_000 },
     await untilOk();
   });
 
-  test("refuses if the waived machines are serving, but it can't log in", async () => {
-    const script = site.paste(`cd ../drill
-      sed -i '/"adminPasswords"/{n;s/".*"/"wrong"/}' history.json
-      echo wrong > admin.password; sed -i '/^user admin /d' fencepost/users.acl
-      sh restore-job/restore.sh`);
-    await expect(script).rejects.toThrow(/could stop its cluster.*stopped no node/s);
+  test("recognizes a member by its data if it can't log in", async () => {
+    const script = site.paste(restoreWithoutLogin).catch(({ stdout }) => stdout);
+    expect(await script).toMatch(/is a member of a cluster, .*stopped no node/s);
+  });
+
+  test('runs a drill without a login, as 0.8.0 does', async () => {
+    const before = await processes();
+    site.addMachine(8);
+    await site.asAdmin(`rm -rf ../drill; cp -a . ../drill; cd ../drill
+      fencepost cluster setup --restore locks.backup --wait 0 1=10.0.0.8`);
+    waiveLostMachines(site, '../drill');
+    expect(await site.paste(restoreWithoutLogin)).toMatch(/a cluster is still working .* a drill/);
+    expect(site.read('../drill/restore-job/kind')).toBe('drill\n');
+    await site.loseMachine(8);
+    await untilOk();
+    expect(await processes()).toBe(before);
   });
 
   test('records no predecessor in a drill on a spare machine', async () => {

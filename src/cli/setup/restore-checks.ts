@@ -10,7 +10,7 @@ import { findStoredCluster, type StoredCluster } from '../../recovery/stopped-no
 import { systemCode } from '../../store/platform.ts';
 import { writeError } from '../exit-codes.ts';
 import { type Draft, refusal } from './draft.ts';
-import { askWaivedMachines, refuseMember } from './restore-drill.ts';
+import { askWaivedMachines, nameOf, refuseMember } from './restore-drill.ts';
 import { survey, surveyMs, withNode } from './survey.ts';
 import { readTarget } from './target.ts';
 
@@ -116,7 +116,7 @@ async function checkData(draft: Draft, plan: Plan): Promise<void> {
   const [production] = productions;
   draft.write(kindFile, production === undefined ? 'replacement\n' : 'drill\n');
   if (production !== undefined) {
-    const cause = `cluster ${production.status.cluster} is still working at ${production.host}`;
+    const cause = `${nameOf(production)} is still working at ${production.host}`;
     writeError(`warning: ${cause}, so this restore is a drill. Keep your applications off it`);
   }
   const recovered = [...working.keys()].find((cluster) => !plan.working.includes(cluster));

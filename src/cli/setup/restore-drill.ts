@@ -1,7 +1,6 @@
 import { once } from 'node:events';
 import http from 'node:http';
 import https from 'node:https';
-import { messageOf } from '../../base/errors.ts';
 import { type ClusterStatus, clusterStatusOf } from '../../client/cluster-status.ts';
 import { type Draft, refusal } from './draft.ts';
 import { readHistory } from './history.ts';
@@ -19,7 +18,8 @@ import { readTarget } from './target.ts';
 /** A cluster that works on a machine which the restore leaves out. */
 export interface Production {
   readonly host: string;
-  readonly status: ClusterStatus;
+  /** Undefined if the folder can't log in. */
+  readonly status: ClusterStatus | undefined;
 }
 
 /** A machine whose data the restore replaces. */
@@ -37,60 +37,66 @@ export interface Machine {
  * that the plan still lists. After a drill, its folder no longer knows the machines of production.
  *
  * @returns nothing unless the restore is a drill
- * @throws FencepostError if a node is serving, but doesn't name its cluster
  */
 export async function askWaivedMachines(
   draft: Draft,
   machines: readonly Machine[],
   listedHosts: readonly string[],
 ): Promise<readonly Production[]> {
-  const stored = machines.flatMap(({ nodes = [] }) => nodes.map((it) => it.replace(/.*@/, '1=')));
-  const known = [...stored, ...readHistory(draft).peers].flatMap(membersOf);
+  const known = [
+    ...machines.flatMap(storedPeersOf),
+    ...readHistory(draft).peers.flatMap(membersOf),
+  ];
   const waived = new Map(known.map((member) => [member.host, member]));
   for (const host of listedHosts) waived.delete(host);
   const answers = await Promise.all([...waived.values()].map((each) => ask(draft, each)));
-  const working = answers.filter((answer) => answer.kind === 'working');
-  const unknown = answers.find((answer) => answer.kind === 'unknown');
-  if (working.length > 0 || unknown === undefined) return working;
-  throw refusal(
-    `the node at ${unknown.host} is serving, and this restore could stop its cluster. To replace ` +
-      'that cluster, run "sudo systemctl disable --now fencepost" on that machine. For a drill, ' +
-      `this folder must be able to read from the node: ${unknown.reason}`,
-  );
+  const serving = answers.filter((answer) => answer !== undefined);
+  const named = serving.filter(({ status }) => status !== undefined);
+  return named.length > 0 ? named : serving;
 }
 
 /** @throws FencepostError if the machine is a member, even a stopped or empty one */
-export function refuseMember({ id, host, cluster }: Machine, production: Production): void {
-  const { nodes, cluster: working } = production.status;
-  const members = membersOf(nodes.map((node) => `${node.id}=${node.peer}`).join());
-  // The cluster may know the machine by another name.
-  const hasMembersData = cluster === working && members.some((member) => member.id === id);
-  if (!hasMembersData && !members.some((member) => member.host === host)) return;
+export function refuseMember(machine: Machine, production: Production): void {
+  if (!isMember(machine, production)) return;
   throw refusal(
-    `${host} is a member of cluster ${working}, which is still working at ${production.host}. ` +
-      'For a drill, use other machines; see docs/operate/backup.md#rehearse-a-restore. To ' +
-      'replace that cluster, run "sudo systemctl disable --now fencepost" on its other machines.',
+    `${machine.host} is a member of ${nameOf(production)}, which is still working at ` +
+      `${production.host}. For a drill, use other machines; see ` +
+      'docs/operate/backup.md#rehearse-a-restore. To replace that cluster, run "sudo systemctl ' +
+      'disable --now fencepost" on its other machines.',
   );
 }
 
-type Answer =
-  | ({ readonly kind: 'working' } & Production)
-  | { readonly kind: 'unknown'; readonly host: string; readonly reason: string }
-  | { readonly kind: 'down' };
+export function nameOf({ status }: Production): string {
+  return status === undefined ? 'a cluster' : `cluster ${status.cluster}`;
+}
 
-async function ask(draft: Draft, member: Member): Promise<Answer> {
+function isMember(machine: Machine, { host, status }: Production): boolean {
+  // Without a login, only the machine's own data can tell.
+  if (status === undefined) return storedPeersOf(machine).some((peer) => peer.host === host);
+  const members = membersOf(status.nodes.map((node) => `${node.id}=${node.peer}`).join());
+  // The cluster may know the machine by another name.
+  const hasMembersData =
+    machine.cluster === status.cluster && members.some(({ id }) => id === machine.id);
+  return hasMembersData || members.some((member) => member.host === machine.host);
+}
+
+function storedPeersOf({ nodes = [] }: Machine): readonly Member[] {
+  return nodes.flatMap((node) => membersOf(node.replace(/.*@/, '1=')));
+}
+
+/** Returns undefined unless the machine serves with a majority. */
+async function ask(draft: Draft, member: Member): Promise<Production | undefined> {
   const { host } = member;
   try {
     const node = { member, timeoutMs: surveyMs };
     return await withNode(readTarget(draft, {}), node, async (connection) => {
       // A read needs a majority, and waits for an election that is in progress.
       await connection.send(['DBSIZE']);
-      const status = clusterStatusOf(await connection.send(['FENCEPOST', 'STATUS']));
-      return { kind: 'working', host, status };
+      return { host, status: clusterStatusOf(await connection.send(['FENCEPOST', 'STATUS'])) };
     });
-  } catch (failure) {
+  } catch {
     const isServing = await isReady(draft, host).catch(() => false);
-    return isServing ? { kind: 'unknown', host, reason: messageOf(failure) } : { kind: 'down' };
+    return isServing ? { host, status: undefined } : undefined;
   }
 }
 
