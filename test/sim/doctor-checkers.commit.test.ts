@@ -117,9 +117,12 @@ class History {
   }
 
   /** Sends a release from `a` that is still unanswered. */
-  sendRelease(times: { readonly sentMs: number; readonly readMs: number }): void {
+  sendRelease(
+    times: { readonly sentMs: number; readonly readMs: number },
+    [name, ...rest]: readonly [string, ...string[]] = ['DEL'],
+  ): void {
     this.findings.watch('a:1')({
-      args: ['DEL', this.key],
+      args: [name, this.key, ...rest],
       sentAtMicros: times.sentMs * 1_000,
       arrivesAtMicros: times.readMs * 1_000,
       readAtMicros: times.readMs * 1_000,
@@ -313,6 +316,20 @@ describe('FindingChecker', () => {
     const job = history.acquire('a');
     history.deleteAs(job);
     expect(() => history.report(late, job.lease)).toThrow('a late holder has lost its lease');
+  });
+
+  test('accepts a taken lock once a list has overwritten a lease without its owner', () => {
+    const history = new History(false);
+    history.key = 'plainly-released-1';
+    history.lapse();
+    const { lease } = history.acquire('b');
+    const overwrite = { ...lease, value: 'done', token: tokenOf(3) };
+    history.commit([{ kind: 'put', lease: overwrite, minted: true }]);
+    const report = () => history.report({ kind: 'lock-taken-away' });
+    expect(report).toThrow('a taken lock was taken');
+    const { nowMs } = history.scheduler;
+    history.sendRelease({ sentMs: nowMs, readMs: nowMs }, ['SET', 'done', 'XX', 'KEEPTTL']);
+    expect(report).not.toThrow();
   });
 
   const blindKeys = ['plainly-released-1', '{batch:9}1.0'];

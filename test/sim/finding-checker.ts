@@ -201,21 +201,26 @@ export class FindingChecker {
   }
 
   /**
-   * `PlainDelClient` can end or shorten a lease without its owner, if that has only one vote.
+   * `PlainDelClient` can end or shorten a lease without its owner, if that has only one vote. It
+   * can overwrite any lease, such as one that a delayed vote has started after the first expired.
    * `BatchClient` deletes the keys of its last batch, which may still run after the client's exit.
    */
   #wasWeakenedBlindly({ key }: Finding, versions: readonly Version[]): boolean {
     if (!/^(plainly-released-|\{batch:)/.test(key)) return false;
     const blind = (this.#commands.get(key) ?? [])
       .filter(({ args }) =>
-        args[0] === 'EVAL' ? args.at(-1) === key : /^(DEL|PEXPIRE)$/.test(args[0] ?? ''),
+        args[0] === 'EVAL'
+          ? args.at(-1) === key
+          : /^(DEL|PEXPIRE) |^SET .* XX /.test(args.join(' ')),
       )
       .map(({ request }) => request);
     return versions.some(({ lease, isExpiry, appendedAtMicros: atMicros }, at) => {
-      const isWeaker = (lease?.expiresAtMs ?? 0) < (versions[at - 1]?.lease?.expiresAtMs ?? 0);
+      const before = versions[at - 1]?.lease;
+      if (before === undefined || isExpiry) return false;
+      const isWeaker = lease?.value !== before.value || lease.expiresAtMs < before.expiresAtMs;
       const isOpen = ({ sentAtMicros, settledAtMicros }: Request): boolean =>
         sentAtMicros <= atMicros && atMicros <= settledAtMicros;
-      return isWeaker && !isExpiry && blind.some(isOpen);
+      return isWeaker && blind.some(isOpen);
     });
   }
 
