@@ -484,11 +484,11 @@ export class Examination {
     if (!recent.hasReadings) return;
     const { db } = call;
     for (const key of this.#runner.keysOf(call).slice(0, limits.observationCountMax)) {
-      const hasMissed = recent.hasRead(this.#work.caller, key, 0, this.keyspace.nowMs);
-      if (!hasMissed && !recent.hasMissed(this.sender, { db, key }, this.keyspace.nowMs)) continue;
+      if (!recent.hasMissed(this.sender, { db, key }, this.keyspace.nowMs)) continue;
       const lease = this.keyspace.findStored(db, key);
       if (lease === undefined || !isAcquired(lease)) continue;
-      if (hasMissed || !looksRandom(lease.value)) this.#report.fill(lease);
+      const isOwnMiss = recent.hasRead(this.#work.caller, key, 0, this.keyspace.nowMs);
+      if (isOwnMiss || !looksRandom(lease.value)) this.#report.fill(lease);
     }
   }
 

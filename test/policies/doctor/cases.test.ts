@@ -187,6 +187,8 @@ const findings: Record<string, Record<string, string>> = {
     'a script whose number of keys equals the owner': `${late('1', '1')}; a drop k`,
   },
   'lock-taken-away billing 1 !': {
+    'a late DEL of a named pool that has missed the key in another database': `a2 SELECT 1;
+      a2 GET k; ${late('x', 'y')}; a DEL k`,
     'a holder whose lease was forced': `${held}; c KFORCE k; b SET k B NX PX 9000; a DEL k`,
     'a DEL after an EXPIRE of the free key': `${expired('x')}; a EXPIRE k 9; b SET k y NX PX 9000;
       a DEL k`,
