@@ -162,14 +162,16 @@ export class BatchClient {
 
   /** Only a request that really waits may be left without a reply, and then it has no effect. */
   #end(isOrderly: boolean): void {
-    const { scheduler, book, counts } = this.#options;
+    const { scheduler, book, counts, port } = this.#options;
     this.start();
     if (!isOrderly || this.#isDisturbed) return;
     counts.batches += 1;
     couldFail(getsItsReply);
     const [[args] = []] = this.#unanswered;
     if (args === undefined) return;
-    if (this.#socket?.isDismissed) return this.#checkNotRun(args);
+    const dismissal = this.#socket?.dismissal;
+    const isOutage = dismissal === 'outage' && !port.wasFlawlessSince(this.#sentAtMicros);
+    if (dismissal === 'login' || isOutage) return this.#checkNotRun(args);
     const race = this.#race;
     const isWaiting = race !== undefined && args[1] === race.key;
     check(isWaiting, getsItsReply, () => `${args[0]} ${args[1]} got none`);

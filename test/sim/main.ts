@@ -26,8 +26,7 @@ async function run(options: SimOptions): Promise<boolean> {
   const seconds = (): number => Number(process.hrtime.bigint() - startedAt) / 1e9;
   const failed: RunResult[] = [];
   let count = 0;
-  if (options.seeds !== 1)
-    print(`first seed: ${options.seed}; --seed ${options.seed} repeats this`);
+  if (options.seeds !== 1) print(`first seed: ${options.seed}`);
   if (options.roundTripsMs !== undefined) {
     print(await measureLatency(options.roundTripsMs, { ...options, nodes: options.nodes ?? 3 }));
     return true;

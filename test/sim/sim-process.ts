@@ -270,7 +270,7 @@ export class SimProcess implements DiskUser {
     this.#sockets.set(connection.session, socket);
     const revoke = connection.revoke.bind(connection);
     connection.revoke = () => {
-      socket.dismissed();
+      socket.dismissed('login');
       revoke();
     };
     return connection;
@@ -409,12 +409,12 @@ export class SimProcess implements DiskUser {
     const loginFailed = observer.loginFailed.bind(observer);
     observer.loginFailed = (session: Session, count) => {
       loginFailed(session, count);
-      this.#sockets.get(session)?.dismissed();
+      this.#sockets.get(session)?.dismissed('login');
     };
     const hungUp = observer.hungUp.bind(observer);
     observer.hungUp = (session: Session, reason) => {
       hungUp(session, reason);
-      this.#sockets.get(session)?.dismissed();
+      this.#sockets.get(session)?.dismissed('outage');
     };
     observer.micros = () => 0;
     return Object.assign(server, {
@@ -433,7 +433,8 @@ export class SimProcess implements DiskUser {
       const open = [...server.sessions.all()].filter(({ connection }) => !connection.closing);
       server.discovery.check([services]);
       server.missedMessages.check();
-      for (const each of open) if (each.connection.closing) this.#sockets.get(each)?.dismissed();
+      for (const each of open)
+        if (each.connection.closing) this.#sockets.get(each)?.dismissed('outage');
       this.#after(checkMs, check);
     };
     this.#after(checkMs, check);

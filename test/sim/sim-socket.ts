@@ -25,6 +25,9 @@ export interface SocketEvents {
   ended?(isOrderly: boolean): void;
 }
 
+/** Why a node runs no more requests: a wrong or revoked password, or the lack of a leader. */
+type Dismissal = 'login' | 'outage';
+
 export interface SimSocketOptions {
   readonly scheduler: Scheduler;
   readonly prng: Prng;
@@ -114,7 +117,7 @@ export class SimSocket implements Socket {
   readonly #undispatchedEnds: number[] = [];
   /** Set by a reset, unless the node was closing the connection, or a request may have waited. */
   #mustDispatch = false;
-  #isDismissed = false;
+  #dismissal: Dismissal | undefined;
 
   constructor(options: SimSocketOptions) {
     this.#options = options;
@@ -263,17 +266,16 @@ export class SimSocket implements Socket {
   /** Called with the reason after `destroy`. */
   closed(reason: CloseReason): void {
     if (!this.#isClosedByClient) this.#options.events.closing?.(reason);
-    if (this.#mustDispatch && !this.#isDismissed && reason === 'connection error')
+    if (this.#mustDispatch && this.#dismissal === undefined && reason === 'connection error')
       this.#checkDispatched();
   }
 
-  get isDismissed(): boolean {
-    return this.#isDismissed;
+  get dismissal(): Dismissal | undefined {
+    return this.#dismissal;
   }
 
-  /** The node has its own reason to run no more requests, such as a wrong or revoked password. */
-  dismissed(): void {
-    this.#isDismissed = true;
+  dismissed(reason: Dismissal): void {
+    this.#dismissal ??= reason;
   }
 
   /** Called before the node dispatches a request, which it may do more than once. */
