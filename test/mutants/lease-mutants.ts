@@ -322,4 +322,15 @@ export const leaseMutants: readonly Mutant[] = [
       },
     ],
   },
+  {
+    name: 'expiry-needs-request',
+    breaks: 'a lease expires only once a request meets it',
+    edits: [
+      {
+        file: 'src/keyspace/keyspace.ts',
+        from: 'if (this.overlay.hasUncommitted(lease.db, lease.key))',
+        to: 'if (true)',
+      },
+    ],
+  },
 ];
