@@ -318,18 +318,24 @@ describe('FindingChecker', () => {
     expect(() => history.report(late, job.lease)).toThrow('a late holder has lost its lease');
   });
 
-  test('accepts a taken lock once a list has overwritten a lease without its owner', () => {
+  test.each([
+    ['accepts', 'a lease after an expiry', true, ['SET', 'done', 'XX', 'KEEPTTL']],
+    ['rejects', 'its own lease', false, ['SET', 'done', 'XX', 'KEEPTTL']],
+    ['rejects', 'nothing, but sent another value', true, ['SET', 'other', 'XX', 'KEEPTTL']],
+    ['rejects', 'nothing, but sent a DEL', true, ['DEL']],
+  ] as const)('%s a taken lock if a list has overwritten %s', (verdict, _, hasLapsed, command) => {
     const history = new History(false);
     history.key = 'plainly-released-1';
-    history.lapse();
+    if (hasLapsed) history.lapse();
     const { lease } = history.acquire('b');
-    const overwrite = { ...lease, value: 'done', token: tokenOf(3) };
+    const overwrite = { ...lease, value: 'done', token: tokenOf(hasLapsed ? 3 : 2) };
     history.commit([{ kind: 'put', lease: overwrite, minted: true }]);
     const report = () => history.report({ kind: 'lock-taken-away' });
     expect(report).toThrow('a taken lock was taken');
     const { nowMs } = history.scheduler;
-    history.sendRelease({ sentMs: nowMs, readMs: nowMs }, ['SET', 'done', 'XX', 'KEEPTTL']);
-    expect(report).not.toThrow();
+    history.sendRelease({ sentMs: nowMs, readMs: nowMs }, command);
+    if (verdict === 'accepts') expect(report).not.toThrow();
+    else expect(report).toThrow('a taken lock was taken');
   });
 
   const blindKeys = ['plainly-released-1', '{batch:9}1.0'];

@@ -201,26 +201,25 @@ export class FindingChecker {
   }
 
   /**
-   * `PlainDelClient` can end or shorten a lease without its owner, if that has only one vote. It
-   * can overwrite any lease, such as one that a delayed vote has started after the first expired.
+   * `PlainDelClient` can end or shorten a lease without its owner, if that has only one vote. Its
+   * `SET XX` overwrites a lease that a delayed vote has started after the list's own has expired.
    * `BatchClient` deletes the keys of its last batch, which may still run after the client's exit.
    */
   #wasWeakenedBlindly({ key }: Finding, versions: readonly Version[]): boolean {
     if (!/^(plainly-released-|\{batch:)/.test(key)) return false;
-    const blind = (this.#commands.get(key) ?? [])
-      .filter(({ args }) =>
-        args[0] === 'EVAL'
-          ? args.at(-1) === key
-          : /^(DEL|PEXPIRE) |^SET .* XX /.test(args.join(' ')),
-      )
-      .map(({ request }) => request);
+    const commands = this.#commands.get(key) ?? [];
     return versions.some(({ lease, isExpiry, appendedAtMicros: atMicros }, at) => {
       const before = versions[at - 1]?.lease;
       if (before === undefined || isExpiry) return false;
-      const isWeaker = lease?.value !== before.value || lease.expiresAtMs < before.expiresAtMs;
-      const isOpen = ({ sentAtMicros, settledAtMicros }: Request): boolean =>
-        sentAtMicros <= atMicros && atMicros <= settledAtMicros;
-      return isWeaker && blind.some(isOpen);
+      const isShorter = (lease?.expiresAtMs ?? 0) < before.expiresAtMs;
+      const isOverwritten =
+        lease?.value !== before.value && versions.slice(0, at).some((each) => each.isExpiry);
+      return commands.some(({ args, request }) => {
+        if (atMicros < request.sentAtMicros || atMicros > request.settledAtMicros) return false;
+        const [name = '', , value] = args;
+        if (name === 'SET') return isOverwritten && args.includes('XX') && value === lease?.value;
+        return isShorter && (name === 'EVAL' ? args.at(-1) === key : /^(DEL|PEXPIRE)$/.test(name));
+      });
     });
   }
 
