@@ -230,7 +230,7 @@ export class SnapshotSender {
   }
 
   /** Aborts the transfers to a node after its connection was lost. */
-  linkDown(nodeId: number): void {
+  abortTransfersTo(nodeId: number): void {
     for (const transfer of this.#transfers.values()) {
       if (nodeOf(transfer.request.to) === nodeId) fail(transfer);
     }

@@ -121,7 +121,7 @@ test('a transfer that waits for room is cancelled when the link is lost', async 
   for (let tick = 0; tick <= limits.snapshotIdleTicksMax; tick += 1) sender.tick();
   await runPendingCallbacks();
   expect(calls).toEqual([]);
-  sender.linkDown(2);
+  sender.abortTransfersTo(2);
   await runPendingCallbacks();
   expect(calls).toEqual(['failed']);
   linked = false;
@@ -150,7 +150,7 @@ test('a finished transfer leaves nothing in memory', async () => {
     for (let transfer = 1; transfer <= count; transfer += 1) {
       sender.start(group, request);
       if (transfer % 5_000 !== 0) continue;
-      sender.linkDown(2);
+      sender.abortTransfersTo(2);
       await runPendingCallbacks();
     }
     collectGarbage();
