@@ -189,6 +189,8 @@ const findings: Record<string, Record<string, string>> = {
   'lock-taken-away billing 1 !': {
     'a late DEL of a named pool that has missed the key in another database': `a2 SELECT 1;
       a2 GET k; ${late('x', 'y')}; a DEL k`,
+    'a late DEL of a named pool that has missed the key as another user': `1;
+      c ACL SETUSER ann on >pw ~* +@all; a2 AUTH ann pw; a2 GET k; ${late('x', 'y')}; a DEL k`,
     'a holder whose lease was forced': `${held}; c KFORCE k; b SET k B NX PX 9000; a DEL k`,
     'a DEL after an EXPIRE of the free key': `${expired('x')}; a EXPIRE k 9; b SET k y NX PX 9000;
       a DEL k`,
