@@ -31,8 +31,22 @@ describe.skipIf(process.platform !== 'linux')('a restore', { timeout: 600_000 },
   });
 
   test("recognizes a member by its data if it can't log in", async () => {
-    const script = site.paste(restoreWithoutLogin).catch(({ stdout }) => stdout);
-    expect(await script).toMatch(/is a member of a cluster, .*stopped no node/s);
+    const { code, stdout } = await site.paste(restoreWithoutLogin).catch((failure) => failure);
+    expect(stdout).toMatch(/is a member of a cluster, .*can't log in there: .*stopped no node/s);
+    expect(code).toBeGreaterThan(0);
+  });
+
+  // A running node soon rewrites its identity file, so the test damages the script's copy.
+  test('refuses a node with unreadable data if it serves, without a login', async () => {
+    const check = () =>
+      site.paste('cd ../drill; fencepost cluster setup --restore-check data 2>&1');
+    const state = '../drill/restore-job/3.state';
+    site.write(state, site.read(state).replace(/^identity .*/m, 'identity AAAA'));
+    const { code, stdout } = await check().catch((failure) => failure);
+    expect(stdout).toMatch(/is unreadable.* is serving, and may be a member of a cluster/s);
+    expect(code).toBeGreaterThan(0);
+    site.write(state, 'identity AAAA\n');
+    expect(await check()).toContain('this restore is a drill');
   });
 
   test('runs a drill without a login, as 0.8.0 does', async () => {

@@ -10,7 +10,7 @@ import { findStoredCluster, type StoredCluster } from '../../recovery/stopped-no
 import { systemCode } from '../../store/platform.ts';
 import { writeError } from '../exit-codes.ts';
 import { type Draft, refusal } from './draft.ts';
-import { askWaivedMachines, nameOf, refuseMember } from './restore-drill.ts';
+import { askWaivedMachines, refuseMember, warnOfDrill } from './restore-drill.ts';
 import { survey, surveyMs, withNode } from './survey.ts';
 import { readTarget } from './target.ts';
 
@@ -105,7 +105,11 @@ async function checkLostMachine({ host, port }: Plan['lost'][number]): Promise<v
 
 async function checkData(draft: Draft, plan: Plan): Promise<void> {
   const listedHosts = [...plan.members, ...plan.lost].map(({ host }) => host);
-  const machines = plan.members.map((member) => ({ ...member, ...findCluster(draft, member.id) }));
+  const machines = plan.members.map((member) => ({
+    ...member,
+    ...findCluster(draft, member.id),
+    isServing: /^ready$/m.test(stateOf(draft, member.id)),
+  }));
   const [{ working }, productions] = await Promise.all([
     askClusters(draft),
     askWaivedMachines(draft, machines, listedHosts),
@@ -115,10 +119,7 @@ async function checkData(draft: Draft, plan: Plan): Promise<void> {
   }
   const [production] = productions;
   draft.write(kindFile, production === undefined ? 'replacement\n' : 'drill\n');
-  if (production !== undefined) {
-    const cause = `${nameOf(production)} is still working at ${production.host}`;
-    writeError(`warning: ${cause}, so this restore is a drill. Keep your applications off it`);
-  }
+  if (production !== undefined) warnOfDrill(production);
   const recovered = [...working.keys()].find((cluster) => !plan.working.includes(cluster));
   if (recovered !== undefined) {
     throw refusal(
@@ -126,8 +127,7 @@ async function checkData(draft: Draft, plan: Plan): Promise<void> {
         'ran setup. To replace its data anyway, repeat "fencepost cluster setup --restore".',
     );
   }
-  // The machine's own answer needs no login, certificate or open port.
-  const ready = plan.members.find(({ id }) => /^ready$/m.test(stateOf(draft, id)));
+  const ready = machines.find(({ isServing }) => isServing);
   const unrelated = machines.flatMap(({ id, host, cluster, nodes = [] }) => {
     if (cluster === undefined) return [];
     addReplaced(draft, nodes);

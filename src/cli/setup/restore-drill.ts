@@ -1,7 +1,9 @@
 import { once } from 'node:events';
 import http from 'node:http';
 import https from 'node:https';
+import { messageOf } from '../../base/errors.ts';
 import { type ClusterStatus, clusterStatusOf } from '../../client/cluster-status.ts';
+import { writeError } from '../exit-codes.ts';
 import { type Draft, refusal } from './draft.ts';
 import { readHistory } from './history.ts';
 import { type Member, membersOf, withPort } from './members.ts';
@@ -20,12 +22,16 @@ export interface Production {
   readonly host: string;
   /** Undefined if the folder can't log in. */
   readonly status: ClusterStatus | undefined;
+  /** Why it can't. */
+  readonly failure?: string;
 }
 
 /** A machine whose data the restore replaces. */
 export interface Machine {
   readonly id: number;
   readonly host: string;
+  /** The machine's own answer, which needs no login, certificate or open port. */
+  readonly isServing: boolean;
   /** The cluster to which its data belongs. */
   readonly cluster?: string;
   /** See `StoredCluster`. */
@@ -58,21 +64,34 @@ export async function askWaivedMachines(
 /** @throws FencepostError if the machine is a member, even a stopped or empty one */
 export function refuseMember(machine: Machine, production: Production): void {
   if (!isMember(machine, production)) return;
+  const isGuess = production.status === undefined && machine.cluster === undefined;
   throw refusal(
-    `${machine.host} is a member of ${nameOf(production)}, which is still working at ` +
-      `${production.host}. For a drill, use other machines; see ` +
-      'docs/operate/backup.md#rehearse-a-restore. To replace that cluster, run "sudo systemctl ' +
-      'disable --now fencepost" on its other machines.',
+    `${machine.host} ${isGuess ? 'is serving, and may be' : 'is'} a member of ` +
+      `${nameOf(production)}, which is still working at ${placeOf(production)}. For a drill, use ` +
+      'other machines; see docs/operate/backup.md#rehearse-a-restore. To replace that cluster, ' +
+      'run "sudo systemctl disable --now fencepost" on its other machines.',
   );
 }
 
-export function nameOf({ status }: Production): string {
+export function warnOfDrill(production: Production): void {
+  const cause = `${nameOf(production)} is still working at ${placeOf(production)}`;
+  writeError(`warning: ${cause}, so this restore is a drill. Keep your applications off it`);
+}
+
+function nameOf({ status }: Production): string {
   return status === undefined ? 'a cluster' : `cluster ${status.cluster}`;
 }
 
+function placeOf({ host, failure }: Production): string {
+  return failure === undefined ? host : `${host} (this folder can't log in there: ${failure})`;
+}
+
 function isMember(machine: Machine, { host, status }: Production): boolean {
-  // Without a login, only the machine's own data can tell.
-  if (status === undefined) return storedPeersOf(machine).some((peer) => peer.host === host);
+  if (status === undefined) {
+    // Only the machine's own data can tell. If that is unreadable, a node that serves isn't spare.
+    if (machine.cluster === undefined) return machine.isServing;
+    return storedPeersOf(machine).some((peer) => peer.host === host);
+  }
   const members = membersOf(status.nodes.map((node) => `${node.id}=${node.peer}`).join());
   // The cluster may know the machine by another name.
   const hasMembersData =
@@ -94,9 +113,9 @@ async function ask(draft: Draft, member: Member): Promise<Production | undefined
       await connection.send(['DBSIZE']);
       return { host, status: clusterStatusOf(await connection.send(['FENCEPOST', 'STATUS'])) };
     });
-  } catch {
+  } catch (failure) {
     const isServing = await isReady(draft, host).catch(() => false);
-    return isServing ? { host, status: undefined } : undefined;
+    return isServing ? { host, status: undefined, failure: messageOf(failure) } : undefined;
   }
 }
 
