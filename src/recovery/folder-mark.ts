@@ -3,7 +3,7 @@ import path from 'node:path';
 import { messageOf } from '../base/errors.ts';
 import type { Log } from '../base/log.ts';
 import { timing } from '../base/timing.ts';
-import { nodeDisk } from '../store/platform.ts';
+import { nodeDisk, syncHandle } from '../store/platform.ts';
 import { replaceFileOn } from '../store/replace-file.ts';
 
 /**
@@ -145,7 +145,7 @@ async function createMark(file: string): Promise<string> {
     const birth = await birthOf(file);
     await handle.writeFile(birth);
     // Node.js before 20.10 ignores the option `flush` of `writeFile`.
-    await handle.sync();
+    await syncHandle(handle);
     return birth;
   } finally {
     await handle.close();

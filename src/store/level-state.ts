@@ -14,6 +14,7 @@ import {
   type StateBatch,
   type StateIterator,
   syncFolder,
+  syncHandle,
   systemCode,
 } from './platform.ts';
 
@@ -116,7 +117,7 @@ class LevelState implements StateBackend {
     if (!canSyncFolders()) return;
     const folder = await fs.promises.open(this.#folder, 'r');
     try {
-      await folder.sync();
+      await syncHandle(folder);
     } finally {
       await folder.close();
     }

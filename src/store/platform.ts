@@ -199,6 +199,13 @@ export function canSyncFolders(): boolean {
   return process.platform !== 'win32';
 }
 
+/** Use this instead of a handle's `sync`, which throws under Yarn's Plug'n'Play. */
+export function syncHandle({ fd }: { readonly fd: number }): Promise<void> {
+  return new Promise((resolve, reject) =>
+    fs.fsync(fd, (failure) => (failure ? reject(failure) : resolve())),
+  );
+}
+
 /** Makes the creation, renaming and deletion of files in `folder` durable. */
 export function syncFolder(disk: Disk, folder: string): void {
   if (!canSyncFolders()) return;

@@ -62,6 +62,33 @@ async function expectToWork(project: string, fencepost: string): Promise<void> {
   }
 }
 
+/** Yarn 4 replaces `node:fs`, and `dev` writes no checkpoint. */
+async function expectToKeepData(project: string, fencepost: string): Promise<void> {
+  const FENCEPOST_NODES = `127.0.0.1:${await findFreePort()}`;
+  const run = (args: string) => shell(project, `${fencepost} ${args}`, { FENCEPOST_NODES });
+  const serve = async (data: string, work: () => Promise<unknown>) => {
+    const port = FENCEPOST_NODES.replace(/.*:/, '');
+    const flags = ['--data', data, '--port', port, '--audit-file', join(project, 'audit.log')];
+    const server = new RunningProcess({ command: [fencepost, 'serve', ...flags] });
+    try {
+      await expect.poll(() => server.output).toContain('ready');
+      await work();
+    } finally {
+      await server.end('SIGTERM');
+    }
+    return server.output;
+  };
+  const first = await serve(join(project, 'data'), async () => {
+    await run('call SET kept me NX PX 600000');
+    await run('backup locks.backup');
+  });
+  expect(first).not.toMatch(/warn|error|fatal/);
+  await run('restore locks.backup --data restored --wait 0');
+  for (const data of ['data', 'restored']) {
+    await serve(join(project, data), async () => expect(await run('call GET kept')).toMatch(/me/));
+  }
+}
+
 describe.each(Object.entries(sources))('from %s', (_, source) => {
   test('it works as a dependency', async () => {
     const project = createProject();
@@ -140,6 +167,7 @@ describe.each(otherManagers)('with $from', ({ name, from, settings, list }) => {
     const fencepost = join(project, 'fencepost');
     writeFileSync(fencepost, `#!/bin/sh\ncd '${project}' && exec ${command} "$@"`, { mode: 0o755 });
     await expectToWork(project, fencepost);
+    await expectToKeepData(project, fencepost);
     writeFileSync(join(project, 'program.mjs'), program);
     const node = isLinked ? 'node' : `${manager} node`;
     expect(await shell(project, `${node} program.mjs`)).toBe(programOutput);

@@ -80,8 +80,7 @@ export class UnsyncedFiles {
       for (const method of ['writeFile', 'appendFile'] as const) {
         before(handle, method, () => this.#written(handle.fd));
       }
-      const sync = handle.sync.bind(handle);
-      handle.sync = () => sync().then(() => this.#synced(handle.fd));
+      // `handle.sync` doesn't count, because Yarn's Plug'n'Play lacks it.
       return handle;
     });
   }

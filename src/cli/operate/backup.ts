@@ -10,7 +10,7 @@ import { describeUsers, userDb } from '../../commands/users/users.ts';
 import { findLongestLease } from '../../recovery/longest-lease.ts';
 import { countHiddenValues, countKeys, readBackup, verifyBackup } from '../../recovery/restore.ts';
 import { backUpStopped } from '../../recovery/stopped-node.ts';
-import { diskError, nodeDisk } from '../../store/platform.ts';
+import { diskError, nodeDisk, syncHandle } from '../../store/platform.ts';
 import { publishDraft } from '../../store/replace-file.ts';
 import { chooseNode, closeAfter, type NodeFailure } from '../choose-node.ts';
 import { formatTable, type Output } from '../output.ts';
@@ -63,7 +63,7 @@ export async function saveBackup(file: string, pieces: AsyncIterable<Buffer>): P
     const target = await open(draft, 'w', 0o600);
     try {
       for await (const piece of pieces) await target.appendFile(piece);
-      await target.sync();
+      await syncHandle(target);
     } finally {
       await target.close();
     }
