@@ -229,7 +229,7 @@ export class SnapshotSender {
     return oldest;
   }
 
-  /** Aborts the transfers to a node after its connection was lost. */
+  /** Call this if messages to or from the node may have been lost. */
   abortTransfersTo(nodeId: number): void {
     for (const transfer of this.#transfers.values()) {
       if (nodeOf(transfer.request.to) === nodeId) fail(transfer);
