@@ -85,25 +85,23 @@ export class Target {
 
   /** A large collection is built in a draft, so that clients never see a part of it. */
   async #write(copy: KeyCopy, mode = this.#isDryRun ? 'dry-run' : 'write'): Promise<Outcome> {
-    const { key, type, ttlMs, words } = copy;
+    const { key } = copy;
     const chunks = chunksOf(copy);
-    const count = words.length / keyTypes[type].wordsPerElement;
-    const draft = chunks.length > 1 && mode === 'write' ? [sideNameOf(key, randomUUID())] : [];
+    const draft = sideNameOf(key, randomUUID());
     let outcome: Outcome = { kind: 'unchanged', key };
-    let isMerging = false;
-    for (const chunk of chunks) {
-      const hasFields = type === 'hash' && ttlMs === -1;
-      const fields = hasFields ? chunk.words.filter((_, at) => at % 2 === 0) : [];
-      const records = [recordNameOf(key), ...fields.map((field) => recordNameOf(key, field))];
-      const args: Words = [isMerging ? 'merge' : mode, type, ttlMs, count, chunk.offset];
-      const runWith = (names: readonly string[]) => {
-        const keys = [key, ...names, ...(isMerging ? [] : draft)];
-        return this.#run(key, [keys.length, ...keys, ...args, ...chunk.words]);
-      };
-      const [kind, detail] = await runWith(records).catch((failure: unknown) => {
-        if (!(failure instanceof ReplyError && failure.code === 'NOPERM')) throw failure;
-        return runWith(records.map(() => key));
-      });
+    let chunkMode = mode;
+    for (let chunk = chunks.shift(); chunk !== undefined; chunk = chunks.shift()) {
+      let reply: readonly string[];
+      try {
+        reply = await this.#writeChunk(copy, chunk, { mode: chunkMode, draft });
+      } catch (failure) {
+        // A slow or newly started server may need longer for a chunk than its limit allows.
+        const halves = isTooSlow(failure) ? findHalves(copy, chunk) : undefined;
+        if (halves === undefined) throw failure;
+        chunks.unshift(...halves);
+        continue;
+      }
+      const [kind, detail] = reply;
       if (kind === 'staged') continue;
       if (kind === 'appeared') return await this.#write(copy, 'merge');
       if (kind === 'copied') return { kind, key };
@@ -117,9 +115,30 @@ export class Target {
       } else {
         assert(kind === 'unchanged', 'the script returns a known outcome');
       }
-      isMerging = !this.#isDryRun;
+      if (!this.#isDryRun) chunkMode = 'merge';
     }
     return outcome;
+  }
+
+  async #writeChunk(
+    { key, type, ttlMs, words }: KeyCopy,
+    chunk: Chunk,
+    { mode, draft }: { readonly mode: string; readonly draft: string },
+  ): Promise<readonly string[]> {
+    const hasFields = type === 'hash' && ttlMs === -1;
+    const fields = hasFields ? chunk.words.filter((_, at) => at % 2 === 0) : [];
+    const records = [recordNameOf(key), ...fields.map((field) => recordNameOf(key, field))];
+    const drafts = mode === 'write' && chunk.words.length < words.length ? [draft] : [];
+    const count = words.length / keyTypes[type].wordsPerElement;
+    const args: Words = [mode, type, ttlMs, count, chunk.offset];
+    const runWith = (names: readonly string[]) => {
+      const keys = [key, ...names, ...drafts];
+      return this.#run(key, [keys.length, ...keys, ...args, ...chunk.words]);
+    };
+    return await runWith(records).catch((failure: unknown) => {
+      if (!(failure instanceof ReplyError && failure.code === 'NOPERM')) throw failure;
+      return runWith(records.map(() => key));
+    });
   }
 
   async #run(key: string, args: Words): Promise<readonly string[]> {
@@ -146,7 +165,21 @@ function affectsAllKeys(failure: ReplyError): boolean {
   return findErrorKind(failure.message) === 'command-denied';
 }
 
-function chunksOf({ type, words }: KeyCopy): readonly Chunk[] {
+function isTooSlow(failure: unknown): boolean {
+  return failure instanceof ReplyError && findErrorKind(failure.message) === 'time-limit';
+}
+
+function findHalves({ type }: KeyCopy, { offset, words }: Chunk): readonly Chunk[] | undefined {
+  const step = keyTypes[type].wordsPerElement;
+  const half = Math.floor(words.length / step / 2);
+  if (half === 0) return undefined;
+  return [
+    { offset, words: words.slice(0, half * step) },
+    { offset: offset + half, words: words.slice(half * step) },
+  ];
+}
+
+function chunksOf({ type, words }: KeyCopy): Chunk[] {
   const step = keyTypes[type].wordsPerElement;
   if (words.length === step) return [{ offset: 0, words }];
   const elements = Array.from({ length: words.length / step }, (_, at) => at);

@@ -337,6 +337,25 @@ describe.skipIf(lacks('redis'))('fencepost import', () => {
     expect(await say(limited, 'TTL n', 'TTL h', 'TTL big', 'DBSIZE')).toEqual([-1, -1, -1, 4]);
   });
 
+  test('copies and raises large hashes on a server that is too slow for a whole chunk', {
+    tags: 'nightly',
+  }, async () => {
+    const slow = await openForTest({ args: ['--command-time-limit', '10'] });
+    const fill = (key: string, count: number, value: number) =>
+      `HSET ${key} ${numbered(count, 'f').join(` ${value} `)} ${value}`;
+    for (const value of [1, 2]) {
+      await say(redis, fill('one', 499, value), fill('many', 1_234, value));
+      const { code, summary } = await runImport(redis.address, '--node', slow.address);
+      expect(summary).toMatchObject(value === 1 ? { copied: 2 } : { raised: 2 });
+      expect(code).toBe(0);
+      const expected = [499, 1_234].map((count) => Array(count).fill(`${value}`));
+      expect(await say(slow, 'HVALS one', 'HVALS many', 'DBSIZE')).toEqual([...expected, 2]);
+    }
+    expect(String(await say(slow, 'INFO commandstats'))).toMatch(
+      /evalsha:.*failed_calls=(?![01]\b)/,
+    );
+  });
+
   test('never writes to Redis, and never reads Fencepost', async () => {
     await say(redis, 'SET token 5');
     const toRedis = await runImport(redis.address, '--node', redis.address, '--db', '1');
