@@ -54,13 +54,13 @@ test.for(['cluster status', 'doctor', 'call INCR count', 'get job'])(
   },
 );
 
-test('a user who may only make backups skips a frozen node', async () => {
+test('a user who may only make backups skips a frozen node', { tags: 'nightly' }, async () => {
   const frozen = await startMock();
   const nodes = [frozen.address, `redis://backup:pw@${working}`];
   expect(await run(nodes, 'backup', file)).toMatchObject({ code: 0, stderr: '' });
 });
 
-test('backup skips a frozen node and one without a leader', async () => {
+test('backup skips a frozen node and one without a leader', { tags: 'nightly' }, async () => {
   const [frozen, leaderless] = [await startMock(), await startMock('-CLUSTERDOWN no leader\r\n')];
   const nodes = [frozen.address, leaderless.address, working];
   expect(await run(nodes, 'backup', file)).toMatchObject({ code: 0, stderr: '' });
@@ -75,7 +75,7 @@ test('backup skips a node that rejects the login', async () => {
   expect(await run(nodes.slice(0, 1), 'backup', file)).toMatchObject({ code: 1 });
 });
 
-test('watch skips a frozen node', async () => {
+test('watch skips a frozen node', { tags: 'nightly' }, async () => {
   const env = { FENCEPOST_NODES: `${(await startMock()).address},${working}` };
   const watch = new RunningProcess({ command: [process.execPath, fencepostCommand, 'watch'], env });
   onTestFinished(async () => void (await watch.end('SIGTERM')));

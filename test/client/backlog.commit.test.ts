@@ -128,7 +128,9 @@ test("a script's release is written although it kills itself right after a reply
   await expect.poll(() => received).toContain('KUNLOCK');
 });
 
-test('a release in the background does not keep the process alive', async () => {
+test('a release in the background does not keep the process alive', {
+  tags: 'nightly',
+}, async () => {
   const { port, received } = await startNode({ KUNLOCK: '', KGET: '' });
   const program = `
     const { FencepostClient } = require('fencepost/client');

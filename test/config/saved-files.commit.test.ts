@@ -232,7 +232,9 @@ test.each([
   expect(() => createUsers(config)).toThrow(message);
 });
 
-test('a server keeps rules for missing commands, and warns if the ACL file differs', async () => {
+test('a server keeps rules for missing commands, and warns if the ACL file differs', {
+  tags: 'nightly',
+}, async () => {
   const rules = '+@all -debug -function|flush -json.set -@search +debug|sleep';
   const admin = `user admin on >a ~* &* ${rules}\n`;
   const args = ['--aclfile', write('users.acl', `${admin}user former on >b\n`)];

@@ -2,7 +2,9 @@ import { execFileSync } from 'node:child_process';
 import { expect, test } from 'vitest';
 import { repositoryFolder } from '../harness/product.ts';
 
-test('requests stay fast objects if the first ones were garbage collected', () => {
+test('requests stay fast objects if the first ones were garbage collected', {
+  tags: 'nightly',
+}, () => {
   const program = `
     const { Request } = await import('./dist/execution/request.js');
     const create = () => void new Request();

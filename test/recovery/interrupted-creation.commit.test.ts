@@ -102,7 +102,9 @@ describe('a folder that has held data never counts as unfinished', () => {
   });
 });
 
-test('an interrupted restore starts with all its data, or asks for another restore', async () => {
+test('an interrupted restore starts with all its data, or asks for another restore', {
+  tags: 'nightly',
+}, async () => {
   const source = temporaryFolder();
   const store = await openStore({ folder: source });
   await createPartitions(store, 1, [1]);

@@ -46,7 +46,9 @@ describe.each([
     expect(talk(client, 'KPOLL', 'PING')).toBe('*0 +PONG');
   });
 
-  test('withdraws them over many turns when it closes, and none inherits the lock', () => {
+  test('withdraws them over many turns when it closes, and none inherits the lock', {
+    tags: 'nightly',
+  }, () => {
     const { cluster, holder, client } = startFull();
     talk(holder, 'KUNLOCK a me');
     const { node } = client;

@@ -18,6 +18,7 @@ const termsOf = ({ leader }: QuietCluster) =>
 
 test.each([1, 4])(
   '%i partitions go to any preferred node that runs, and else to another',
+  { tags: 'nightly' },
   async (count) => {
     const cluster = await start(count, Array(5).fill('4,5'));
     expect([4, 5]).toEqual(expect.arrayContaining([...leadersOf(cluster)]));

@@ -45,7 +45,7 @@ test.each([
   ['cluster status --user app', 'may not know this user or password yet'],
   ['get job --user app', 'may not know this user or password yet'],
   ['call SCRIPT LOAD return', 'fencepost cluster status'],
-])('"%s" and the log say why the connection closed', async (line, reason) => {
+])('"%s" and the log say why the connection closed', { tags: 'nightly' }, async (line, reason) => {
   const result = await runMain(line.split(' '), { env: { FENCEPOST_PORT: `${group.portOf(1)}` } });
   expect(result.stderr).toContain(reason);
   expect(result.code).toBe(exitCodes.unavailable);

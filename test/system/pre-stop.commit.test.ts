@@ -19,7 +19,9 @@ function preStop(id: number, ...flags: string[]) {
   return runFencepost(['cluster', 'pre-stop', ...flags], { env });
 }
 
-test('pre-stop waits while the majority needs the node, says why, and gives up', async () => {
+test('pre-stop waits while the majority needs the node, says why, and gives up', {
+  tags: 'nightly',
+}, async () => {
   await group.end(3, 'SIGKILL');
   const stopz = async (id: number) =>
     (await fetch(`http://127.0.0.1:${httpPortOf(id)}/stopz`)).status;

@@ -37,7 +37,7 @@ describe.skipIf(process.platform !== 'linux')('an installed node', { timeout: 40
     expect(await site.on(1, 'cat /etc/fencepost/fencepost.conf')).toContain('max-ttl');
   });
 
-  test('is restored only after the wait', async () => {
+  test('is restored only after the wait', nightly, async () => {
     await site.asAdmin(`fencepost call SET n 10; fencepost backup locks.backup
       fencepost call SET n 20; ${prepare} 2s; cp -a . ../copy`);
     const stamp = 'while read -r line; do echo "$(date +%s%3N) $line"; done';

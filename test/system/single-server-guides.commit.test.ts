@@ -12,7 +12,7 @@ const slow = { timeout: 600_000 };
 const nightly = { ...slow, tags: 'nightly' };
 const cannotRun = process.platform !== 'linux' || lacksRelease(release);
 
-test.skipIf(cannotRun)('0.8.0 opens a folder of this version', slow, async () => {
+test.skipIf(cannotRun)('0.8.0 opens a folder of this version', nightly, async () => {
   const sample = {
     release,
     nodeCount: 1,

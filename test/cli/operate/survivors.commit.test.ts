@@ -75,7 +75,9 @@ test('an empty node is left out, but a node that withholds its data fails the ba
   expect(await backUp([1, 3, 4])).toMatchObject({ code: 0 });
 });
 
-test("a folder's backup changes no file, and its suggestion leaves out minimum holds", async () => {
+test("a folder's backup changes no file, and its suggestion leaves out minimum holds", {
+  tags: 'nightly',
+}, async () => {
   const dataFolder = temporaryFolder();
   const file = `${dataFolder}.backup`;
   const backUp = () => runMain(['backup', file, '--from-folder', dataFolder]);

@@ -200,7 +200,7 @@ test('run kills a command that ignores SIGTERM before the lease expires', {
   }
 });
 
-test('the command is stopped if run itself is killed', async () => {
+test('the command is stopped if run itself is killed', { tags: 'nightly' }, async () => {
   // The command isn't guarded in its first milliseconds.
   const process = await start('sleep 1; echo ready $$; while :; do sleep 0.05; done');
   await process.end('SIGKILL');

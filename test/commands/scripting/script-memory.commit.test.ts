@@ -4,7 +4,9 @@ import { forgetCompiledScripts } from '../../../src/commands/scripting/script-so
 import { collectGarbage } from '../../harness/garbage.ts';
 import { OnePartition } from '../one-partition.ts';
 
-test('compiled scripts take about as much memory as their limit allows', () => {
+test('compiled scripts take about as much memory as their limit allows', {
+  tags: 'nightly',
+}, () => {
   const { compiledScriptBytesMax } = limits;
   onTestFinished(() => void Object.assign(limits, { compiledScriptBytesMax }));
   Object.assign(limits, { compiledScriptBytesMax: 1_000_000 });

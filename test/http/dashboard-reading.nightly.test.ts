@@ -53,7 +53,7 @@ describe.skipIf(lacksChromium())('an operator reads the dashboard on a phone', (
     }
   });
 
-  test('a lock is shown even if its holders take long to arrive', { tags: 'nightly' }, async () => {
+  test('a lock is shown even if its holders take long to arrive', async () => {
     const client = await Connection.open(http.process.port);
     await client.send('KLOCK', 'slow', 'ann', '600000');
     client.close();
@@ -98,14 +98,14 @@ describe.skipIf(lacksChromium())('an operator reads the dashboard on a phone', (
     expect(await page.content()).not.toContain('CLUSTERDOWN');
   });
 
-  test('the page recovers from an outage', { tags: 'nightly' }, async () => {
+  test('the page recovers from an outage', async () => {
     await open('/', { paths: /v1\/(?!cluster)/, status: 503, code: 'CLUSTERDOWN' });
     await page.waitForSelector('.stale');
     failure = undefined;
     await expect.poll(() => texts('.stale, [role=alert]')).toEqual([]);
   });
 
-  test('a changed password is reported once', { tags: 'nightly' }, async () => {
+  test('a changed password is reported once', async () => {
     await open('/', { paths: /v1\//, status: 401, code: 'WRONGPASS' });
     await page.waitForSelector('.stale main');
     await expect.poll(() => texts('main')).not.toEqual([expect.stringContaining('Reading')]);
