@@ -76,7 +76,7 @@ describe.skipIf(lacks('redis'))('docs/migrate.md', () => {
     const env = { REDIS_URL: changesPort ? fencepostUrl : redisUrl, FENCEPOST_URL: fencepostUrl };
     const body = forLocalServer(`${clients.code}${code}`);
     const run = new Function('Redis', 'Redlock', 'process', `${body}\nreturn withLock;`);
-    return run(connect, ListedRedlock, { env });
+    return run(connect, ListedRedlock, { env, pid: process.pid });
   }
 
   async function importCounters(): Promise<void> {
@@ -177,7 +177,7 @@ describe.skipIf(lacks('redis'))('docs/migrate.md', () => {
 
 /** Makes a module the body of a function, and leaves out the option `tls`, as the page says. */
 function forLocalServer(code: string): string {
-  return code.replace(/^import .*|^export |, \{ tls: .*? \} \}/gm, '');
+  return code.replace(/^import .*|^export |\btls: \{ .*? \},?/gm, '');
 }
 
 /** Competes for one lock. Returns a function that stops the worker after its current attempt. */
