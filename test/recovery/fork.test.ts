@@ -148,10 +148,7 @@ test('a mark that cannot be written is logged once, and does not prevent the sta
 test('a mark gets its name only after its content is synced', async () => {
   const folder = temporaryFolder();
   fs.mkdirSync(folder);
-  const { open } = fs.promises;
-  vi.spyOn(fs.promises, 'open').mockImplementation(async (...args) =>
-    Object.assign(await open(...args), { sync: () => Promise.reject(new Error('no power')) }),
-  );
+  vi.spyOn(fs, 'fsync').mockImplementation((_, done) => done(new Error('no power')));
   const mark = new FolderMark(folder, () => undefined);
   await mark.markOriginal();
   await mark.close();

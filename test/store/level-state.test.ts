@@ -30,10 +30,9 @@ test('an opened database has synced the name of its new manifest', async () => {
 test('a batch counts as written only once the folder of the database is synced', async () => {
   const folder = temporaryFolder();
   const state = await openLevelState(folder);
-  const handle = await fs.promises.open(folder, 'r');
-  vi.spyOn(handle, 'sync').mockRejectedValue(new Error('the sync failed'));
-  const open = vi.spyOn(fs.promises, 'open').mockResolvedValue(handle);
-  onTestFinished(() => open.mockRestore());
+  vi.spyOn(fs, 'fsync').mockImplementation((_, done) => done(new Error('the sync failed')));
+  const open = vi.spyOn(fs.promises, 'open');
+  onTestFinished(() => void vi.restoreAllMocks());
   const batch = state.batch();
   batch.put(Buffer.from('key'), Buffer.from('value'));
   await expect(batch.write()).rejects.toThrow('the sync failed');
