@@ -87,7 +87,8 @@ export class Target {
   async #write(copy: KeyCopy, mode = this.#isDryRun ? 'dry-run' : 'write'): Promise<Outcome> {
     const { key } = copy;
     const chunks = chunksOf(copy);
-    const draft = sideNameOf(key, randomUUID());
+    const isLarge = chunks.length > 1;
+    const draft = isLarge ? sideNameOf(key, randomUUID()) : undefined;
     let outcome: Outcome = { kind: 'unchanged', key };
     let chunkMode = mode;
     for (let chunk = chunks.shift(); chunk !== undefined; chunk = chunks.shift()) {
@@ -95,8 +96,9 @@ export class Target {
       try {
         reply = await this.#writeChunk(copy, chunk, { mode: chunkMode, draft });
       } catch (failure) {
-        // A slow or newly started server may need longer for a chunk than its limit allows.
-        const halves = isTooSlow(failure) ? findHalves(copy, chunk) : undefined;
+        // A slow or newly started server may need longer for a chunk than its limit allows. A small
+        // hash may be a held lock, which the script can only recognize if it sees all fields.
+        const halves = isLarge && isTooSlow(failure) ? findHalves(copy, chunk) : undefined;
         if (halves === undefined) throw failure;
         chunks.unshift(...halves);
         continue;
@@ -123,12 +125,12 @@ export class Target {
   async #writeChunk(
     { key, type, ttlMs, words }: KeyCopy,
     chunk: Chunk,
-    { mode, draft }: { readonly mode: string; readonly draft: string },
+    { mode, draft }: { readonly mode: string; readonly draft: string | undefined },
   ): Promise<readonly string[]> {
     const hasFields = type === 'hash' && ttlMs === -1;
     const fields = hasFields ? chunk.words.filter((_, at) => at % 2 === 0) : [];
     const records = [recordNameOf(key), ...fields.map((field) => recordNameOf(key, field))];
-    const drafts = mode === 'write' && chunk.words.length < words.length ? [draft] : [];
+    const drafts = mode === 'write' && draft !== undefined ? [draft] : [];
     const count = words.length / keyTypes[type].wordsPerElement;
     const args: Words = [mode, type, ttlMs, count, chunk.offset];
     const runWith = (names: readonly string[]) => {

@@ -1,6 +1,8 @@
 import { once } from 'node:events';
 import { type AddressInfo, connect, createServer } from 'node:net';
-import { onTestFinished } from 'vitest';
+import { onTestFinished, vi } from 'vitest';
+import { ReplyError } from '../../../src/client/errors.ts';
+import { Nodes } from '../../../src/client/nodes.ts';
 import { Connection } from '../../harness/connection.ts';
 import type { CommandResult } from '../../harness/run-command.ts';
 import { runMain } from '../../harness/run-main.ts';
@@ -86,4 +88,21 @@ export function say({ client }: OpenServer, ...lines: readonly string[]) {
 
 export function numbered(count: number, prefix: string): readonly string[] {
   return Array.from({ length: count }, (_, at) => `${prefix}${at}`);
+}
+
+/**
+ * Gives the import's longer requests the reply of a slow server. A low time limit can't do that,
+ * because a fast machine stays within it.
+ */
+export function exceedTimeLimitAbove(wordCount: number): { refusalCount: number } {
+  const counts = { refusalCount: 0 };
+  const { request } = Nodes.prototype;
+  const spy = vi.spyOn(Nodes.prototype, 'request');
+  spy.mockImplementation(function (this: Nodes, words, options) {
+    if (words.length <= wordCount) return request.call(this, words, options);
+    counts.refusalCount += 1;
+    return Promise.reject(new ReplyError('ERR execution took longer than command-time-limit'));
+  });
+  onTestFinished(() => spy.mockRestore());
+  return counts;
 }

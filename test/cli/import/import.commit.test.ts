@@ -8,6 +8,7 @@ import { runFencepost } from '../../harness/run-command.ts';
 import { runMain } from '../../harness/run-main.ts';
 import {
   closeServer,
+  exceedTimeLimitAbove,
   numbered,
   type OpenServer,
   openForTest,
@@ -337,23 +338,36 @@ describe.skipIf(lacks('redis'))('fencepost import', () => {
     expect(await say(limited, 'TTL n', 'TTL h', 'TTL big', 'DBSIZE')).toEqual([-1, -1, -1, 4]);
   });
 
-  test('copies and raises large hashes on a server that is too slow for a whole chunk', {
-    tags: 'nightly',
-  }, async () => {
-    const slow = await openForTest({ args: ['--command-time-limit', '10'] });
+  describe('with a server that is too slow for a whole chunk', () => {
     const fill = (key: string, count: number, value: number) =>
       `HSET ${key} ${numbered(count, 'f').join(` ${value} `)} ${value}`;
-    for (const value of [1, 2]) {
-      await say(redis, fill('one', 499, value), fill('many', 1_234, value));
-      const { code, summary } = await runImport(redis.address, '--node', slow.address);
-      expect(summary).toMatchObject(value === 1 ? { copied: 2 } : { raised: 2 });
-      expect(code).toBe(0);
-      const expected = [499, 1_234].map((count) => Array(count).fill(`${value}`));
-      expect(await say(slow, 'HVALS one', 'HVALS many', 'DBSIZE')).toEqual([...expected, 2]);
-    }
-    expect(String(await say(slow, 'INFO commandstats'))).toMatch(
-      /evalsha:.*failed_calls=(?![01]\b)/,
-    );
+
+    test('copies and raises a large hash', async () => {
+      const slow = exceedTimeLimitAbove(400);
+      for (const value of [1, 2]) {
+        slow.refusalCount = 0;
+        await say(redis, fill('many', 734, value));
+        const summary = value === 1 ? { copied: 1 } : { raised: 1 };
+        expect(await run()).toMatchObject({ code: 0, summary });
+        const values = Array(734).fill(`${value}`);
+        expect(await say(fencepost, 'HVALS many', 'DBSIZE')).toEqual([values, 1]);
+        expect(slow.refusalCount).toBeGreaterThan(0);
+      }
+    });
+
+    test.each([
+      ['has no counter in common', ['bob', '1']],
+      ['differs only in its last field', ['f1', '1', 'owner', 'bob']],
+    ])('changes no part of a small hash that %s', async (_, held) => {
+      exceedTimeLimitAbove(400);
+      await say(redis, fill('lock', 200, 2));
+      if (held.includes('owner')) await say(redis, 'HSET lock owner ann');
+      await say(fencepost, `HSET lock ${held.join(' ')}`);
+      const { code, listed } = await run();
+      expect(await say(fencepost, 'HGETALL lock')).toEqual([held]);
+      expect(listed).toEqual({ lock: 'refused' });
+      expect(code).not.toBe(0);
+    });
   });
 
   test('never writes to Redis, and never reads Fencepost', async () => {
