@@ -36,7 +36,7 @@ describe.skipIf(process.platform !== 'linux')('a restore', { timeout: 600_000 },
     expect(code).toBeGreaterThan(0);
   });
 
-  // A running node soon rewrites its identity file, so the test damages the script's copy.
+  // The check reads the script's copy of the identity file, so the test damages that copy.
   test('refuses a node with unreadable data if it serves, without a login', async () => {
     const check = () =>
       site.paste('cd ../drill; fencepost cluster setup --restore-check data 2>&1');
