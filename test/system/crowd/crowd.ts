@@ -59,6 +59,9 @@ const bounds = {
 const faultMsMin = 1_200;
 const eventMsMax = 60_000;
 
+/** More than all clients need to connect to a node and ask for its slots. */
+const probeBytesMax = 5_000;
+
 export async function runCrowd(options: CrowdOptions): Promise<CrowdReport> {
   const isCuttable = options.faults.includes('cut off');
   const group = await NodeGroup.start({ partitionCount: 2, isCuttable });
@@ -161,7 +164,7 @@ class Crowd {
     const [group, services, prng] = [this.#group, this.#services, this.#prng];
     const faultMs = prng.between(faultMsMin, this.#options.faultMsMax);
     const [closed, closeMs] = [prng.pick(services.slice(1)), prng.below(faultMs + 200)];
-    const leader = await group.leader();
+    const leader = await this.#untilLeaderIsUsed();
     const hasTrouble = this.#traffic.watchForTrouble();
     const heal = await inject(fault, { group, services, prng, leader });
     const replaced = elapse(closeMs).then(() => closed.replaceClient());
@@ -175,6 +178,20 @@ class Crowd {
       await heal();
       await replaced;
     }
+  }
+
+  /**
+   * Returns the leader once the clients send their requests to it. For up to ten seconds after a
+   * handover, they still use the former leader, which hides a quick failover from them.
+   */
+  async #untilLeaderIsUsed(): Promise<number> {
+    return await eventually('the clients use the leader', eventMsMax, async () => {
+      const leader = await this.#group.leader();
+      const count = () => this.#services.reduce((sum, each) => sum + each.bytesSentTo(leader), 0);
+      const before = count();
+      await this.#untilGrants();
+      return count() - before > probeBytesMax ? leader : undefined;
+    });
   }
 
   async #untilGrants(): Promise<void> {

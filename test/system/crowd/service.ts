@@ -50,6 +50,13 @@ export class Service {
     this.#proxies.get(nodeId)?.proxy.setPassages(new Map([[this.#id, directions]]));
   }
 
+  /** Counts only the connections that are open. */
+  bytesSentTo(nodeId: number): number {
+    const port = this.#proxies.get(nodeId)?.proxy.port;
+    const sockets = [...this.#sockets].filter(({ localPort }) => localPort === port);
+    return sockets.reduce((sum, { bytesRead }) => sum + bytesRead, 0);
+  }
+
   async stop(): Promise<void> {
     await (await this.#current).client.close();
     for (const { proxy } of this.#proxies.values()) await proxy.close();
