@@ -87,18 +87,16 @@ export class Target {
   async #write(copy: KeyCopy, mode = this.#isDryRun ? 'dry-run' : 'write'): Promise<Outcome> {
     const { key } = copy;
     const chunks = chunksOf(copy);
-    const isLarge = chunks.length > 1;
-    const draft = isLarge ? sideNameOf(key, randomUUID()) : undefined;
+    const draftId = randomUUID();
     let outcome: Outcome = { kind: 'unchanged', key };
-    let chunkMode = mode;
     for (let chunk = chunks.shift(); chunk !== undefined; chunk = chunks.shift()) {
       let reply: readonly string[];
       try {
-        reply = await this.#writeChunk(copy, chunk, { mode: chunkMode, draft });
+        reply = await this.#writeChunk(copy, chunk, { mode, draftId });
       } catch (failure) {
-        // A slow or newly started server may need longer for a chunk than its limit allows. A small
-        // hash may be a held lock, which the script can only recognize if it sees all fields.
-        const halves = isLarge && isTooSlow(failure) ? findHalves(copy, chunk) : undefined;
+        // A slow or newly started server may need longer for a chunk than its limit allows. Only
+        // a draft takes halves: a merge could change one half of a lock that the other identifies.
+        const halves = mode === 'write' && isTooSlow(failure) ? findHalves(copy, chunk) : undefined;
         if (halves === undefined) throw failure;
         chunks.unshift(...halves);
         continue;
@@ -117,7 +115,6 @@ export class Target {
       } else {
         assert(kind === 'unchanged', 'the script returns a known outcome');
       }
-      if (!this.#isDryRun) chunkMode = 'merge';
     }
     return outcome;
   }
@@ -125,12 +122,13 @@ export class Target {
   async #writeChunk(
     { key, type, ttlMs, words }: KeyCopy,
     chunk: Chunk,
-    { mode, draft }: { readonly mode: string; readonly draft: string | undefined },
+    { mode, draftId }: { readonly mode: string; readonly draftId: string },
   ): Promise<readonly string[]> {
     const hasFields = type === 'hash' && ttlMs === -1;
     const fields = hasFields ? chunk.words.filter((_, at) => at % 2 === 0) : [];
     const records = [recordNameOf(key), ...fields.map((field) => recordNameOf(key, field))];
-    const drafts = mode === 'write' && draft !== undefined ? [draft] : [];
+    const isPart = chunk.words.length < words.length;
+    const drafts = mode === 'write' && isPart ? [sideNameOf(key, draftId)] : [];
     const count = words.length / keyTypes[type].wordsPerElement;
     const args: Words = [mode, type, ttlMs, count, chunk.offset];
     const runWith = (names: readonly string[]) => {
@@ -188,7 +186,7 @@ function chunksOf({ type, words }: KeyCopy): Chunk[] {
   const wordsOf = (first: number, count: number): readonly string[] =>
     words.slice(first * step, (first + count) * step);
   const weigh = (at: number): number =>
-    Math.max(wordsOf(at, 1).join('').length, chunkLengthMax / chunkElementCountMax);
+    Math.max(wordsOf(at, 1).join('').length, Math.floor(chunkLengthMax / chunkElementCountMax));
   return splitByWeight(elements, chunkLengthMax, weigh).map(({ 0: offset = 0, length }) => ({
     offset,
     words: wordsOf(offset, length),

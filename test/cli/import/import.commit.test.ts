@@ -338,29 +338,32 @@ describe.skipIf(lacks('redis'))('fencepost import', () => {
     expect(await say(limited, 'TTL n', 'TTL h', 'TTL big', 'DBSIZE')).toEqual([-1, -1, -1, 4]);
   });
 
+  test('compares a hash of exactly 500 fields in one step', async () => {
+    await say(redis, `HSET lock ${numbered(500, 'f').join(' 1 ')} 1`);
+    await say(fencepost, 'HSET lock bob 1');
+    expect((await run()).listed).toEqual({ lock: 'conflict' });
+    expect(await say(fencepost, 'HLEN lock')).toEqual([1]);
+  });
+
   describe('with a server that is too slow for a whole chunk', () => {
     const fill = (key: string, count: number, value: number) =>
       `HSET ${key} ${numbered(count, 'f').join(` ${value} `)} ${value}`;
 
-    test('copies and raises a large hash', async () => {
+    test.each([200, 734])('copies a hash of %i fields', async (count) => {
       const slow = exceedTimeLimitAbove(400);
-      for (const value of [1, 2]) {
-        slow.refusalCount = 0;
-        await say(redis, fill('many', 734, value));
-        const summary = value === 1 ? { copied: 1 } : { raised: 1 };
-        expect(await run()).toMatchObject({ code: 0, summary });
-        const values = Array(734).fill(`${value}`);
-        expect(await say(fencepost, 'HVALS many', 'DBSIZE')).toEqual([values, 1]);
-        expect(slow.refusalCount).toBeGreaterThan(0);
-      }
+      await say(redis, fill('many', count, 1));
+      expect(await run()).toMatchObject({ code: 0, summary: { copied: 1 } });
+      expect(await say(fencepost, 'HVALS many', 'DBSIZE')).toEqual([Array(count).fill('1'), 1]);
+      expect(slow.refusalCount).toBeGreaterThan(0);
     });
 
     test.each([
-      ['has no counter in common', ['bob', '1']],
-      ['differs only in its last field', ['f1', '1', 'owner', 'bob']],
-    ])('changes no part of a small hash that %s', async (_, held) => {
+      ['has no counter in common', 200, ['bob', '1']],
+      ['differs only in its last field', 200, ['f1', '1', 'owner', 'bob']],
+      ['needs several chunks', 600, ['owner', 'bob']],
+    ])('changes no part of a hash that %s', async (_, count, held) => {
       exceedTimeLimitAbove(400);
-      await say(redis, fill('lock', 200, 2));
+      await say(redis, fill('lock', count, 2));
       if (held.includes('owner')) await say(redis, 'HSET lock owner ann');
       await say(fencepost, `HSET lock ${held.join(' ')}`);
       const { code, listed } = await run();
