@@ -76,17 +76,35 @@ async function expectToKeepData(project: string, fencepost: string): Promise<voi
     } finally {
       await server.end('SIGTERM');
     }
-    return server.output;
+    expect(server.output).not.toMatch(/error|fatal/);
   };
-  const first = await serve(join(project, 'data'), async () => {
+  await serve(join(project, 'data'), async () => {
     await run('call SET kept me NX PX 600000');
     await run('backup locks.backup');
   });
-  expect(first).not.toMatch(/warn|error|fatal/);
+  await shell(project, 'cp -r data copy');
   await run('restore locks.backup --data restored --wait 0');
-  for (const data of ['data', 'restored']) {
-    await serve(join(project, data), async () => expect(await run('call GET kept')).toMatch(/me/));
+  const tokens: number[] = [];
+  for (const data of ['data', 'copy', 'restored']) {
+    await serve(join(project, data), async () => {
+      expect(await run('call GET kept')).toMatch(/me/);
+      tokens.push(Number(/\d+$/m.exec(await run('call KLOCK next me 600000'))?.[0]));
+    });
   }
+  const [original = Number.NaN, ...later] = tokens;
+  for (const token of later) expect(token).toBeGreaterThan(original);
+}
+
+const setUp = 'cluster setup 127.0.0.2 127.0.0.3 127.0.0.4';
+
+/** Follows the advice of a refusal. Either way, the installers must get a program that works. */
+async function expectToSetUp(project: string, fencepost: string): Promise<void> {
+  await shell(project, `${fencepost} ${setUp}`).catch(async (failure) => {
+    expect(String(failure)).toContain(`copy fencepost-${version}.tgz into`);
+    await shell(project, `cp '${archive()}' . && ${fencepost} ${setUp}`);
+  });
+  await shell(project, 'npm install -g --offline --prefix machine ./node-1/fencepost.tgz');
+  await expectToWork(project, join(project, 'machine/bin/fencepost'));
 }
 
 describe.each(Object.entries(sources))('from %s', (_, source) => {
@@ -100,6 +118,7 @@ describe.each(Object.entries(sources))('from %s', (_, source) => {
     await expectToWork(project, join(project, 'node_modules/.bin/fencepost'));
     writeFileSync(join(project, 'program.mjs'), program);
     expect(await shell(project, 'node program.mjs')).toBe(programOutput);
+    await shell(project, `node_modules/.bin/fencepost ${setUp}`);
   });
 
   test('it works with -g, also over an earlier installation', async () => {
@@ -142,7 +161,7 @@ describe.each(otherManagers)('with $from', ({ name, from, settings, list }) => {
   beforeAll(async () => {
     const tools = createProject();
     await shell(tools, `npm install ${from}`);
-    const registry = (await shell(tools, 'npm config get registry')).trim();
+    const registry = (await shell(tools, 'npm config get registry 2> /dev/null')).trim();
     const variable = from.startsWith('yarn@') ? 'YARN_REGISTRY' : 'YARN_NPM_REGISTRY_SERVER';
     // With `CI`, these tools refuse to change a lock file.
     const env = `env -u CI ${variable}=${registry} PATH="${tools}/node_modules/.bin:$PATH"`;
@@ -164,17 +183,24 @@ describe.each(otherManagers)('with $from', ({ name, from, settings, list }) => {
     await shell(project, `${manager} add 'fencepost@${source}'`, { NODE_ENV: 'production' });
     const isLinked = existsSync(join(project, 'node_modules'));
     const command = isLinked ? 'node_modules/.bin/fencepost' : `${manager} fencepost`;
-    const fencepost = join(project, 'fencepost');
+    const fencepost = join(project, 'launcher');
     writeFileSync(fencepost, `#!/bin/sh\ncd '${project}' && exec ${command} "$@"`, { mode: 0o755 });
     await expectToWork(project, fencepost);
     await expectToKeepData(project, fencepost);
     writeFileSync(join(project, 'program.mjs'), program);
     const node = isLinked ? 'node' : `${manager} node`;
     expect(await shell(project, `${node} program.mjs`)).toBe(programOutput);
+    await expectToSetUp(project, fencepost);
   }
 
   test('the archive works as a dependency', async () => {
     await expectToInstall(createProject(), `file:${archive()}`);
+  });
+
+  test.runIf(settings === '.yarnrc.yml')('the archive works in node_modules', async () => {
+    const project = createProject();
+    writeFileSync(join(project, '.yarnrc.yml'), 'nodeLinker: node-modules\n');
+    await expectToInstall(project, `file:${archive()}`);
   });
 
   test('a git URL works as a dependency', async () => {

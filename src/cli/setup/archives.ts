@@ -2,8 +2,9 @@ import { createHash } from 'node:crypto';
 import fs from 'node:fs';
 import { basename, dirname, join } from 'node:path';
 import { fileURLToPath } from 'node:url';
+import { messageOf } from '../../base/errors.ts';
 import { fencepostVersion } from '../../telemetry/version.ts';
-import type { Draft } from './draft.ts';
+import { type Draft, refusal } from './draft.ts';
 import { runTool } from './tool.ts';
 
 export const packageFolder: string = fileURLToPath(new URL('../../..', import.meta.url));
@@ -40,13 +41,8 @@ function linuxArchive(architecture: string): string {
   return `fencepost-${fencepostVersion}-linux-${architecture}.tar.gz`;
 }
 
-/** The installed package contains all its dependencies, so this needs no network. */
 function packProgram(destination: string): string {
-  if (!fs.existsSync(join(packageFolder, 'runtime'))) {
-    const flags = ['--offline', '--ignore-scripts', '--loglevel=error', '--pack-destination'];
-    runTool('npm', ['pack', ...flags, destination], packageFolder);
-    return npmArchive;
-  }
+  if (!fs.existsSync(join(packageFolder, 'runtime'))) return packWithNpm(destination);
   // The program's folder may also hold a user's files, such as the key of the cluster's CA.
   const listed = fs.readFileSync(join(packageFolder, 'SHA256SUMS'), 'utf8').match(/(?<= {2}).+/g);
   const paths = ['SHA256SUMS', ...(listed ?? [])].map((path) =>
@@ -57,4 +53,22 @@ function packProgram(destination: string): string {
   const name = linuxArchive(process.arch);
   runTool('tar', ['-czf', join(destination, name), '-T', list], dirname(packageFolder));
   return name;
+}
+
+/** Needs no network, because npm bundles the dependencies that are inside the package's folder. */
+function packWithNpm(destination: string): string {
+  const advice = `can't pack the installed program; copy ${npmArchive} into the cluster's folder`;
+  const manifest = JSON.parse(fs.readFileSync(join(packageFolder, 'package.json'), 'utf8'));
+  // Yarn 4 can move the dependencies into the project's folder, and npm would silently omit them.
+  const moved = Object.keys(manifest.dependencies).find(
+    (name) => !fs.existsSync(join(packageFolder, 'node_modules', name, 'package.json')),
+  );
+  if (moved !== undefined) throw refusal(`${advice}. The package ${moved} is installed elsewhere`);
+  const flags = ['--offline', '--ignore-scripts', '--loglevel=error', '--pack-destination'];
+  try {
+    runTool('npm', ['pack', ...flags, destination], packageFolder);
+  } catch (failure) {
+    throw refusal(`${advice}. The cause: ${messageOf(failure)}`);
+  }
+  return npmArchive;
 }
