@@ -13,12 +13,12 @@
  * chunk's first element, and the chunk.
  *
  *   write     creates a missing key from the chunk, or adds the chunk to the draft and renames
- *             the complete draft. Without a draft, it merges the chunk into an existing key
- *   merge     only merges: for the chunks of a key that exists
+ *             the complete draft. Merges the chunk into an existing key
+ *   merge     only merges: for the later chunks of a key that existed
  *   dry-run   changes nothing
  *
  * The reply is an outcome or a reason to skip the key, and a detail. In addition, `staged` asks for
- * the next chunk, and `appeared` means that the key exists, so the draft is of no use. `kept`
+ * the next chunk, and `appeared` means that the key was created while the draft was written. `kept`
  * is a conflict after which the other chunks must still be merged. `unrecorded` precedes the reply
  * if the user lacks a permission for records, which 0.3.0 didn't need.
  */
@@ -221,8 +221,8 @@ local function decide()
     if mode == 'dry-run' then return {'copied'} end
     return {'changing', 'it was deleted in Fencepost while it was compared'}
   end
-  if draft then
-    if offset > 0 then redis.call('DEL', draft) end
+  if draft and offset > 0 then
+    redis.call('DEL', draft)
     return {'appeared'}
   end
   if not recorded then

@@ -85,23 +85,25 @@ export class Target {
 
   /** A large collection is built in a draft, so that clients never see a part of it. */
   async #write(copy: KeyCopy, mode = this.#isDryRun ? 'dry-run' : 'write'): Promise<Outcome> {
-    const { key } = copy;
+    const { key, type, ttlMs, words } = copy;
     const chunks = chunksOf(copy);
-    const draftId = randomUUID();
+    const count = words.length / keyTypes[type].wordsPerElement;
+    const draft = chunks.length > 1 && mode === 'write' ? [sideNameOf(key, randomUUID())] : [];
     let outcome: Outcome = { kind: 'unchanged', key };
-    for (let chunk = chunks.shift(); chunk !== undefined; chunk = chunks.shift()) {
-      let reply: readonly string[];
-      try {
-        reply = await this.#writeChunk(copy, chunk, { mode, draftId });
-      } catch (failure) {
-        // A slow or newly started server may need longer for a chunk than its limit allows. Only
-        // a draft takes halves: a merge could change one half of a lock that the other identifies.
-        const halves = mode === 'write' && isTooSlow(failure) ? findHalves(copy, chunk) : undefined;
-        if (halves === undefined) throw failure;
-        chunks.unshift(...halves);
-        continue;
-      }
-      const [kind, detail] = reply;
+    let isMerging = false;
+    for (const chunk of chunks) {
+      const hasFields = type === 'hash' && ttlMs === -1;
+      const fields = hasFields ? chunk.words.filter((_, at) => at % 2 === 0) : [];
+      const records = [recordNameOf(key), ...fields.map((field) => recordNameOf(key, field))];
+      const args: Words = [isMerging ? 'merge' : mode, type, ttlMs, count, chunk.offset];
+      const runWith = (names: readonly string[]) => {
+        const keys = [key, ...names, ...(isMerging ? [] : draft)];
+        return this.#run(key, [keys.length, ...keys, ...args, ...chunk.words]);
+      };
+      const [kind, detail] = await runWith(records).catch((failure: unknown) => {
+        if (!(failure instanceof ReplyError && failure.code === 'NOPERM')) throw failure;
+        return runWith(records.map(() => key));
+      });
       if (kind === 'staged') continue;
       if (kind === 'appeared') return await this.#write(copy, 'merge');
       if (kind === 'copied') return { kind, key };
@@ -115,30 +117,9 @@ export class Target {
       } else {
         assert(kind === 'unchanged', 'the script returns a known outcome');
       }
+      isMerging = !this.#isDryRun;
     }
     return outcome;
-  }
-
-  async #writeChunk(
-    { key, type, ttlMs, words }: KeyCopy,
-    chunk: Chunk,
-    { mode, draftId }: { readonly mode: string; readonly draftId: string },
-  ): Promise<readonly string[]> {
-    const hasFields = type === 'hash' && ttlMs === -1;
-    const fields = hasFields ? chunk.words.filter((_, at) => at % 2 === 0) : [];
-    const records = [recordNameOf(key), ...fields.map((field) => recordNameOf(key, field))];
-    const isPart = chunk.words.length < words.length;
-    const drafts = mode === 'write' && isPart ? [sideNameOf(key, draftId)] : [];
-    const count = words.length / keyTypes[type].wordsPerElement;
-    const args: Words = [mode, type, ttlMs, count, chunk.offset];
-    const runWith = (names: readonly string[]) => {
-      const keys = [key, ...names, ...drafts];
-      return this.#run(key, [keys.length, ...keys, ...args, ...chunk.words]);
-    };
-    return await runWith(records).catch((failure: unknown) => {
-      if (!(failure instanceof ReplyError && failure.code === 'NOPERM')) throw failure;
-      return runWith(records.map(() => key));
-    });
   }
 
   async #run(key: string, args: Words): Promise<readonly string[]> {
@@ -165,28 +146,14 @@ function affectsAllKeys(failure: ReplyError): boolean {
   return findErrorKind(failure.message) === 'command-denied';
 }
 
-function isTooSlow(failure: unknown): boolean {
-  return failure instanceof ReplyError && findErrorKind(failure.message) === 'time-limit';
-}
-
-function findHalves({ type }: KeyCopy, { offset, words }: Chunk): readonly Chunk[] | undefined {
-  const step = keyTypes[type].wordsPerElement;
-  const half = Math.floor(words.length / step / 2);
-  if (half === 0) return undefined;
-  return [
-    { offset, words: words.slice(0, half * step) },
-    { offset: offset + half, words: words.slice(half * step) },
-  ];
-}
-
-function chunksOf({ type, words }: KeyCopy): Chunk[] {
+function chunksOf({ type, words }: KeyCopy): readonly Chunk[] {
   const step = keyTypes[type].wordsPerElement;
   if (words.length === step) return [{ offset: 0, words }];
   const elements = Array.from({ length: words.length / step }, (_, at) => at);
   const wordsOf = (first: number, count: number): readonly string[] =>
     words.slice(first * step, (first + count) * step);
   const weigh = (at: number): number =>
-    Math.max(wordsOf(at, 1).join('').length, Math.floor(chunkLengthMax / chunkElementCountMax));
+    Math.max(wordsOf(at, 1).join('').length, chunkLengthMax / chunkElementCountMax);
   return splitByWeight(elements, chunkLengthMax, weigh).map(({ 0: offset = 0, length }) => ({
     offset,
     words: wordsOf(offset, length),

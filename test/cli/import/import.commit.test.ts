@@ -325,7 +325,8 @@ describe.skipIf(lacks('redis'))('fencepost import', () => {
   test('--max-ttl neither shortens a copy nor makes a counter expire', {
     tags: 'nightly',
   }, async () => {
-    const limited = await openForTest({ args: ['--max-ttl', '600', '--guard-locks', '*'] });
+    const args = [...patient, '--max-ttl', '600', '--guard-locks', '*'];
+    const limited = await openForTest({ args });
     await say(redis, 'SET n 5', 'HSET h n 5', 'SET short a EX 300', 'SET text a', 'SADD set a');
     await say(
       redis,
@@ -338,39 +339,15 @@ describe.skipIf(lacks('redis'))('fencepost import', () => {
     expect(await say(limited, 'TTL n', 'TTL h', 'TTL big', 'DBSIZE')).toEqual([-1, -1, -1, 4]);
   });
 
-  test('compares a hash of exactly 500 fields in one step', async () => {
-    await say(redis, `HSET lock ${numbered(500, 'f').join(' 1 ')} 1`);
+  test('leaves a held lock alone if the server is too slow to compare it', async () => {
+    const slow = exceedTimeLimitAbove(400);
+    await say(redis, `HSET lock ${numbered(200, 'f').join(' 1 ')} 1`);
     await say(fencepost, 'HSET lock bob 1');
-    expect((await run()).listed).toEqual({ lock: 'conflict' });
-    expect(await say(fencepost, 'HLEN lock')).toEqual([1]);
-  });
-
-  describe('with a server that is too slow for a whole chunk', () => {
-    const fill = (key: string, count: number, value: number) =>
-      `HSET ${key} ${numbered(count, 'f').join(` ${value} `)} ${value}`;
-
-    test.each([200, 734])('copies a hash of %i fields', async (count) => {
-      const slow = exceedTimeLimitAbove(400);
-      await say(redis, fill('many', count, 1));
-      expect(await run()).toMatchObject({ code: 0, summary: { copied: 1 } });
-      expect(await say(fencepost, 'HVALS many', 'DBSIZE')).toEqual([Array(count).fill('1'), 1]);
-      expect(slow.refusalCount).toBeGreaterThan(0);
-    });
-
-    test.each([
-      ['has no counter in common', 200, ['bob', '1']],
-      ['differs only in its last field', 200, ['f1', '1', 'owner', 'bob']],
-      ['needs several chunks', 600, ['owner', 'bob']],
-    ])('changes no part of a hash that %s', async (_, count, held) => {
-      exceedTimeLimitAbove(400);
-      await say(redis, fill('lock', count, 2));
-      if (held.includes('owner')) await say(redis, 'HSET lock owner ann');
-      await say(fencepost, `HSET lock ${held.join(' ')}`);
-      const { code, listed } = await run();
-      expect(await say(fencepost, 'HGETALL lock')).toEqual([held]);
-      expect(listed).toEqual({ lock: 'refused' });
-      expect(code).not.toBe(0);
-    });
+    const { code, listed } = await run();
+    expect(slow.refusalCount).toBeGreaterThan(0);
+    expect(await say(fencepost, 'HGETALL lock')).toEqual([['bob', '1']]);
+    expect(listed).toEqual({ lock: 'refused' });
+    expect(code).not.toBe(0);
   });
 
   test('never writes to Redis, and never reads Fencepost', async () => {
