@@ -38,7 +38,11 @@ import {
   recordMember,
   recordProtocolVersion,
 } from './member-record.ts';
-import { MemberSettings, type SharedSettings } from './member-settings.ts';
+import {
+  MemberSettings,
+  type MemberSettingsOptions,
+  type SharedSettings,
+} from './member-settings.ts';
 import {
   type CatchUp,
   isInAnyConfiguration,
@@ -593,6 +597,7 @@ export interface ClusterDependencies
   /** The `maxmemory` of this node, in bytes. */
   readonly memoryBytesMax: () => number;
   readonly settings?: SharedSettings | undefined;
+  readonly masterNames?: MemberSettingsOptions['masterNames'];
   readonly readWallMs?: PeerClocksOptions['readWallMs'];
   readonly answerOf?: PeerQuestionsOptions['answerOf'];
   readonly onLeftOut?: ((notice: LeftOutNotice) => void) | undefined;

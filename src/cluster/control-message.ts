@@ -26,7 +26,7 @@ export type ControlMessage =
   | ({ readonly kind: 'claim' } & Claim)
   /** To the leader of partition 0: record the `maxmemory` of a member. */
   | ({ readonly kind: 'maxmemory' } & MemberMemory)
-  /** To every node: the sender's shared settings. */
+  /** To every node: the sender's shared settings and master names. */
   | ({ readonly kind: 'settings' } & SettingsReport)
   /** To the leader of partition 0: record the changes of CONFIG SET. */
   | ({ readonly kind: 'settings-proposal' } & SettingsProposal)
@@ -90,9 +90,7 @@ export function encodeControl(message: ControlMessage): Buffer {
       writer.varint(message.bytesMax);
       break;
     case 'settings':
-      writeValues(writer, message.values);
-      // Releases up to 0.6.0 expect a second list.
-      writer.varint(0);
+      writeSettings(writer, message);
       break;
     case 'settings-proposal':
       writer.string(message.processId);
@@ -170,7 +168,7 @@ export function decodeControl(body: Buffer): ControlMessage {
     return { kind: 'claim', nodeId, incarnation, claim };
   }
   if (code === kindCodes.settings) {
-    return { kind: 'settings', nodeId, values: readValues(reader) };
+    return { kind: 'settings', nodeId, ...readSettings(reader) };
   }
   if (code === kindCodes['settings-proposal']) {
     const [processId, number] = [reader.string(), reader.varint()];
@@ -219,6 +217,25 @@ function writeLogEnd(
   writer.varint(lastIndex);
   writer.u8(Number(isVoter));
   writer.varint(copyToken);
+}
+
+function writeSettings(writer: ByteWriter, { values, masterNames }: SettingsReport): void {
+  writeValues(writer, values);
+  // Releases up to 0.6.0 expect a second list.
+  writer.varint(0);
+  if (masterNames === undefined) return;
+  writer.varint(masterNames.client.length);
+  for (const name of [...masterNames.client, ...masterNames.sentinel]) writer.string(name);
+}
+
+function readSettings(reader: ByteReader): Omit<SettingsReport, 'nodeId'> {
+  const values = readValues(reader);
+  // Skips the second list.
+  readValues(reader);
+  if (reader.done) return { values };
+  const count = reader.varint();
+  const names = readRest(reader, () => reader.string());
+  return { values, masterNames: { client: names.slice(0, count), sentinel: names.slice(count) } };
 }
 
 function writeValues(writer: ByteWriter, values: SettingValues): void {

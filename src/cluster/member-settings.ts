@@ -5,6 +5,7 @@ import { NEVER } from '../keyspace/lease.ts';
 import type { Partition } from '../partition/partition.ts';
 import { type ControlMessage, encodeControl } from './control-message.ts';
 import type { Health } from './health.ts';
+import type { MasterNames, NamesByPort } from './master-names.ts';
 import { findMember, memberDb } from './member-record.ts';
 
 /*
@@ -21,6 +22,8 @@ export type SettingValues = ReadonlyMap<ByteString, ByteString>;
 export interface SettingsReport {
   readonly nodeId: number;
   readonly values: SettingValues;
+  /** Never stored. Releases up to 0.8.0 neither send nor read them. */
+  readonly masterNames?: NamesByPort | undefined;
 }
 
 /** This node's settings that must be the same on every node. */
@@ -35,6 +38,7 @@ export interface MemberSettingsOptions {
   readonly nodeId: number;
   readonly partitions: readonly Partition[];
   readonly settings?: SharedSettings | undefined;
+  readonly masterNames?: (() => MasterNames) | undefined;
   readonly sendControl: (nodeId: number, body: Buffer) => boolean;
   /** Called after a proposal or a message. */
   readonly onProgress: () => void;
@@ -56,8 +60,8 @@ export class MemberSettings {
   readonly #cluster: Peers;
   /** The last report of each peer. */
   readonly #received = new Map<number, SettingValues>();
-  /** The values that each peer has been sent since its last new link. */
-  readonly #sent = new Map<number, SettingValues>();
+  /** The report that each peer has been sent since its last new link. */
+  readonly #sent = new Map<number, SettingsReport>();
 
   constructor(options: MemberSettingsOptions, cluster: Peers) {
     this.#options = options;
@@ -100,9 +104,10 @@ export class MemberSettings {
     for (const nodeId of this.#cluster.peers.keys()) this.#store(nodeId);
   }
 
-  receive({ nodeId, values }: SettingsReport): void {
+  receive({ nodeId, values, masterNames }: SettingsReport): void {
     if (!this.#cluster.peers.has(nodeId)) return;
     this.#received.set(nodeId, values);
+    if (masterNames !== undefined) this.#options.masterNames?.().receive(nodeId, masterNames);
     this.check();
   }
 
@@ -111,12 +116,14 @@ export class MemberSettings {
     const { nodeId, settings, sendControl, onProgress } = this.#options;
     const own = settings?.read();
     if (own === undefined) return;
+    const report = { nodeId, values: own, masterNames: this.#options.masterNames?.().report };
     for (const peer of this.#cluster.peers.keys()) {
       if (peer === nodeId || this.#cluster.health.helloOf(peer) === undefined) continue;
-      if (this.#sent.get(peer) === own) continue;
+      const sent = this.#sent.get(peer);
+      if (sent?.values === own && sent.masterNames === report.masterNames) continue;
       const values = this.#withProcessId(own);
-      const message: ControlMessage = { kind: 'settings', nodeId, values };
-      if (sendControl(peer, encodeControl(message))) this.#sent.set(peer, own);
+      const message: ControlMessage = { kind: 'settings', ...report, values };
+      if (sendControl(peer, encodeControl(message))) this.#sent.set(peer, report);
       onProgress();
     }
   }

@@ -4,6 +4,7 @@ import { timing } from '../base/timing.ts';
 import type { Entrance, WaitingNode } from '../cluster/bootstrap.ts';
 import { isStalled } from '../cluster/health-report.ts';
 import type { LeftOutNotice } from '../cluster/left-out.ts';
+import type { MasterNames } from '../cluster/master-names.ts';
 import type { SharedSettings } from '../cluster/member-settings.ts';
 import type { CommandTable } from '../commands/command.ts';
 import type { ServerPort } from '../commands/context.ts';
@@ -60,6 +61,7 @@ export interface NodeOptions extends OpenOptions, ProcessLoop {
   /** The release of Fencepost, which the node reports to its peers. */
   readonly version?: string;
   readonly usersFileState?: () => UsersFileState | undefined;
+  readonly masterNames?: () => MasterNames;
   readonly onLeftOut?: (notice: LeftOutNotice) => void;
   /** Called when the node can't continue, after all pending requests have been answered. */
   readonly onFailure: (error: FencepostError) => void;
@@ -249,6 +251,7 @@ export class RunningNode {
       cluster &&
       new ClusterParts(cluster, {
         ...{ settings, onLeftOut, usersFileState, version, log, memoryBytesMax },
+        masterNames: this.#options.masterNames,
         partitions,
         answerOf: (topic, args) =>
           topic === 'connections'

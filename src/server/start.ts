@@ -86,6 +86,7 @@ async function start(options: Opened): Promise<RunningServer> {
   const node: Node = new Node({
     ...nodeSettingsOf(config),
     settings: sharedSettingsOf(config, log),
+    masterNames: () => server.discovery.askedNames,
     version: fencepostVersion,
     usersFileState: () => server.usersFile.state,
     onLeftOut: ({ ageMs, channels }) =>

@@ -3,6 +3,7 @@ import {
   decodeControl,
   encodeControl,
 } from '../../src/cluster/control-message.ts';
+import { MasterNames } from '../../src/cluster/master-names.ts';
 import { recordMember } from '../../src/cluster/member-record.ts';
 import { MemberSettings } from '../../src/cluster/member-settings.ts';
 import { SettingChanges } from '../../src/cluster/setting-changes.ts';
@@ -34,6 +35,7 @@ export class Nodes {
   sentCount = 0;
   readonly #keyspace = new Keyspace(new CommittedState(16), { leaseGuardPercent: 0 });
   readonly #nodes = new Map<number, Member>();
+  readonly #names = new Map<number, MasterNames>();
   #index = 0;
 
   constructor(...given: readonly Record<string, string>[]) {
@@ -62,12 +64,18 @@ export class Nodes {
       },
       leftOut: this.leftOut,
     };
-    const members = new MemberSettings(options, cluster);
+    const names = new MasterNames();
+    this.#names.set(nodeId, names);
+    const members = new MemberSettings({ ...options, masterNames: () => names }, cluster);
     const monotonicMs = () => this.nowMs;
     const pass = (message: ControlMessage) => sendControl(this.leader, encodeControl(message));
     const changes = new SettingChanges({ ...options, meta, members, monotonicMs, pass }, cluster);
     this.#nodes.set(nodeId, { config, members, changes });
     for (const [id, other] of this.#nodes) if (id !== nodeId) other.members.linkUp(nodeId);
+  }
+
+  namesOf(nodeId: number): MasterNames {
+    return this.#names.get(nodeId) as MasterNames;
   }
 
   /** Lets a node read partition 0, and run its periodic checks. */

@@ -291,8 +291,8 @@ describe('Sentinel', () => {
   test('+switch-master is sent once per name when another node is elected', async () => {
     const node = new Observed();
     const client = await node.connect('SUBSCRIBE +switch-master');
-    node.discovery.addMasterName('locks', client.session);
-    node.discovery.addMasterName('secret', { localAddress: '10.0.0.1:26379' });
+    node.discovery.addMasterName('locks', 'client');
+    node.discovery.addMasterName('secret', 'sentinel');
     for (const leader of [2, 0, 2, 0, 3, 3]) node.pass(switchDelayMs, [1, leader, 1]);
     const received = await client.readUntil((text) => text.includes('locks'));
     expect(received.match(/\w+ 10.*/g)).toEqual([
@@ -340,8 +340,7 @@ describe('Sentinel', () => {
     const node = new Observed();
     const client = await node.connect('PSUBSCRIBE *');
     const count = 10 * limits.masterNameCountMax;
-    for (let at = 1; at <= count; at += 1)
-      node.discovery.addMasterName(`name${at}`, client.session);
+    for (let at = 1; at <= count; at += 1) node.discovery.addMasterName(`name${at}`, 'client');
     for (const leader of [2, 3]) node.pass(switchDelayMs, [1, leader, 1]);
     const received = await client.readUntil((text) => text.includes(`name${count} `));
     expect(received.match(/name\d+/g)).toHaveLength(limits.masterNameCountMax);

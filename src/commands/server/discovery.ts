@@ -17,6 +17,13 @@ export interface ClientRoute {
   readonly usesTls?: boolean;
 }
 
+/** The Sentinel port needs no login, so its clients share no master names with the others. */
+export type PortKind = 'client' | 'sentinel';
+
+export function portKindOf({ isSentinel }: ServerPort): PortKind {
+  return isSentinel === true ? 'sentinel' : 'client';
+}
+
 /** Tells cluster and Sentinel clients which nodes to use. `server/discovery.ts` implements it. */
 export interface DiscoveryPort {
   /** Whether this node has reached no leader at all for `strandedMs`. */
@@ -34,11 +41,8 @@ export interface DiscoveryPort {
   findMaster(session: SessionPort): ClusterNode | undefined;
   /** The names that SENTINEL MASTERS lists. */
   readonly masterNames: readonly ByteString[];
-  /**
-   * Remembers a name that a client uses, so that `+switch-master` is also sent for it, but only on
-   * that client's port.
-   */
-  addMasterName(name: ByteString, client: ClientRoute): void;
+  /** Remembers a name that a client uses, so that `+switch-master` is also sent for it. */
+  addMasterName(name: ByteString, port: PortKind): void;
 }
 
 export function discoveryOf(server: ServerPort): DiscoveryPort {
