@@ -225,7 +225,10 @@ function writeSettings(writer: ByteWriter, { values, masterNames }: SettingsRepo
   writer.varint(0);
   if (masterNames === undefined) return;
   writer.varint(masterNames.client.length);
-  for (const name of [...masterNames.client, ...masterNames.sentinel]) writer.string(name);
+  for (const { name, sequence } of [...masterNames.client, ...masterNames.sentinel]) {
+    writer.string(name);
+    writer.varint(sequence);
+  }
 }
 
 function readSettings(reader: ByteReader): Omit<SettingsReport, 'nodeId'> {
@@ -234,7 +237,7 @@ function readSettings(reader: ByteReader): Omit<SettingsReport, 'nodeId'> {
   readValues(reader);
   if (reader.done) return { values };
   const count = reader.varint();
-  const names = readRest(reader, () => reader.string());
+  const names = readRest(reader, () => ({ name: reader.string(), sequence: reader.varint() }));
   return { values, masterNames: { client: names.slice(0, count), sentinel: names.slice(count) } };
 }
 

@@ -1,8 +1,16 @@
+import { isDeepStrictEqual } from 'node:util';
 import type { ByteString } from '../base/byte-string.ts';
 import { limits } from '../base/limits.ts';
 import type { PortKind } from '../commands/server/discovery.ts';
 
-export type NamesByPort = Readonly<Record<PortKind, readonly ByteString[]>>;
+interface AskedName {
+  readonly name: ByteString;
+  /** A logical clock: higher than that of all names that the asked node knew. */
+  readonly sequence: number;
+}
+
+/** The newest name is first. */
+export type NamesByPort = Readonly<Record<PortKind, readonly AskedName[]>>;
 
 /**
  * The master names that Sentinel clients have asked any node for.
@@ -12,42 +20,36 @@ export type NamesByPort = Readonly<Record<PortKind, readonly ByteString[]>>;
  * name, so each node reports its names to its peers (`member-settings.ts`).
  */
 export class MasterNames {
-  /** The most recent name is last. */
-  readonly #own = { client: new Set<ByteString>(), sentinel: new Set<ByteString>() };
-  /** The last report of each peer. */
-  readonly #received = new Map<number, NamesByPort>();
-  #report: NamesByPort | undefined;
+  #report: NamesByPort = { client: [], sentinel: [] };
 
-  /** Returns the same object until this node has learned another name. */
+  /** Returns the same object until a list changes. */
   get report(): NamesByPort {
-    this.#report ??= { client: [...this.#own.client], sentinel: [...this.#own.sentinel] };
     return this.#report;
   }
 
-  /** May return a name several times. */
   on(port: PortKind): readonly ByteString[] {
-    return [...this.#own[port], ...[...this.#received.values()].flatMap((names) => names[port])];
+    return this.#report[port].map(({ name }) => name);
   }
 
   add(name: ByteString, port: PortKind): void {
-    const names = this.#own[port];
-    if (!names.delete(name)) this.#report = undefined;
-    names.add(name);
-    const [oldest = ''] = names;
-    if (names.size > limits.masterNameCountMax) names.delete(oldest);
+    // Redisson asks every second, so a name that is far from being dropped must cause no report.
+    const at = this.on(port).indexOf(name);
+    if (at >= 0 && at < limits.masterNameCountMax / 2) return;
+    this.#merge(port, [{ name, sequence: (this.#report[port][0]?.sequence ?? 0) + 1 }]);
   }
 
-  /**
-   * Also adopts the peer's names, because a client doesn't ask again when that peer restarts. They
-   * displace no other name, or two nodes with full lists would swap them for ever.
-   */
-  receive(nodeId: number, report: NamesByPort): void {
-    this.#received.set(nodeId, report);
-    for (const port of ['client', 'sentinel'] as const) {
-      const own = this.#own[port];
-      const unknown = report[port].filter((name) => !own.has(name));
-      this.#own[port] = new Set([...unknown, ...own].slice(-limits.masterNameCountMax));
-      if (this.#own[port].size > own.size) this.#report = undefined;
-    }
+  receive({ client, sentinel }: NamesByPort): void {
+    this.#merge('client', client);
+    this.#merge('sentinel', sentinel);
+  }
+
+  /** Keeps the newest names. All nodes use the same order, so they agree, and stop reporting. */
+  #merge(port: PortKind, added: readonly AskedName[]): void {
+    const known = this.#report[port];
+    const merged = [...known, ...added]
+      .sort((one, other) => other.sequence - one.sequence || (one.name < other.name ? -1 : 1))
+      .filter(({ name }, at, all) => all.findIndex((each) => each.name === name) === at)
+      .slice(0, limits.masterNameCountMax);
+    if (!isDeepStrictEqual(merged, known)) this.#report = { ...this.#report, [port]: merged };
   }
 }

@@ -107,7 +107,7 @@ export class MemberSettings {
   receive({ nodeId, values, masterNames }: SettingsReport): void {
     if (!this.#cluster.peers.has(nodeId)) return;
     this.#received.set(nodeId, values);
-    if (masterNames !== undefined) this.#options.masterNames?.().receive(nodeId, masterNames);
+    if (masterNames !== undefined) this.#options.masterNames?.().receive(masterNames);
     this.check();
   }
 

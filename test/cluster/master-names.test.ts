@@ -10,8 +10,8 @@ test('every node knows a name, but only on the kind of port on which it was aske
   nodes.namesOf(2).add('\xff', 'sentinel');
   nodes.settle();
   for (const id of [1, 2, 3]) {
-    expect(new Set(nodes.namesOf(id).on('client'))).toEqual(new Set(['locks']));
-    expect(new Set(nodes.namesOf(id).on('sentinel'))).toEqual(new Set(['\xff']));
+    expect(nodes.namesOf(id).on('client')).toEqual(['locks']);
+    expect(nodes.namesOf(id).on('sentinel')).toEqual(['\xff']);
   }
 });
 
@@ -34,11 +34,22 @@ test('nodes with full lists learn a new name, and then send no further report', 
   nodes.namesOf(1).add('locks', 'client');
   nodes.settle();
   expect(nodes.namesOf(3).on('client')).toContain('locks');
-  expect(nodes.namesOf(3).on('client')).toHaveLength(3 * limits.masterNameCountMax);
+  expect(nodes.namesOf(3).on('client')).toHaveLength(limits.masterNameCountMax);
+  expect(nodes.namesOf(3).report).toEqual(nodes.namesOf(1).report);
   const { sentCount } = nodes;
   nodes.namesOf(1).add('locks', 'client');
   nodes.settle();
   expect(nodes.sentCount).toBe(sentCount);
+});
+
+test('a name that clients keep asking for outlasts any number of others', () => {
+  const nodes = new Nodes();
+  for (let at = 0; at < 3 * limits.masterNameCountMax; at += 1) {
+    if (at % 20 === 0) nodes.namesOf(1).add('locks', 'client');
+    nodes.namesOf(2).add(`name${at}`, 'client');
+    nodes.settle();
+    expect(nodes.namesOf(3).on('client')).toContain('locks');
+  }
 });
 
 test('the names follow all bytes that earlier releases read or send', () => {
@@ -47,6 +58,6 @@ test('the names follow all bytes that earlier releases read or send', () => {
   expect(decodeControl(old)).toEqual(report);
   const withChanges = Buffer.from([...old.subarray(0, -1), 1, 1, 99, 1, 100]);
   expect(decodeControl(withChanges)).toEqual(report);
-  const masterNames = { client: ['locks'], sentinel: [] };
+  const masterNames = { client: [{ name: 'locks', sequence: 1 }], sentinel: [] };
   expect(encodeControl({ ...report, masterNames }).subarray(0, old.length)).toEqual(old);
 });
