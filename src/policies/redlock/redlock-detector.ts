@@ -105,7 +105,10 @@ function mayBeRefusal(reply: Reply): boolean {
 function mayBeRepeat({ keyspace: { effects }, nodeId }: PolicyContext, start: number): boolean {
   const last = effects.at(-1);
   if (nodeId === 0 || last === undefined || !isKeyEffect(last) || !isExtension(last)) return false;
-  return effects.slice(start).some(({ kind }) => kind === 'actor');
+  const own = effects.slice(start);
+  // A semaphore's script also ends with an extension when it has taken a new permit.
+  const hasNewToken = own.some((effect) => 'minted' in effect && effect.minted);
+  return !hasNewToken && own.some(({ kind }) => kind === 'actor');
 }
 
 function areOneAttempt(first: Repeat, second: Repeat): boolean {

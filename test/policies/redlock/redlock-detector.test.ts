@@ -148,6 +148,22 @@ describe('nothing is reported', () => {
     );
   });
 
+  test.each([
+    ['is the only holder', []],
+    ['shares the semaphore', [`ZADD k 9 ${other}`]],
+  ])('if a client that %s takes its lapsed permit again through other nodes', (_, setUp) => {
+    const cluster = new SmallCluster().lead(2);
+    for (const line of setUp) cluster.node(2).open().say(line);
+    const take = `redis.call('zremrangebyscore', 'k', '-inf', ARGV[2] - 1)
+      redis.call('zadd', 'k', ARGV[2], ARGV[1]) return redis.call('pexpire', 'k', 9000)`;
+    for (const id of [1, 2, 3]) {
+      const answer = cluster.node(id).open().run('EVAL', take, '1', 'k', owner, `${id}`);
+      cluster.settle().run(300);
+      expect(plainReply(answer)).toBe(1);
+    }
+    expect(reportsOf(cluster)).toEqual([]);
+  });
+
   test('if the owner has votes, and tries again', () => {
     const cluster = new SmallCluster().lead(2);
     cluster.uniqueOwners = () => true;
