@@ -138,12 +138,15 @@ describe('LateChecker', () => {
     expect(() => overtake(...args)).not.toThrow();
   });
 
-  test('an overloaded node may miss a hang-up during a short pause, but not a long one', () => {
-    const runAfter = (ms: number) => () =>
-      overtake({ hungUpMs: 90, pauseMs: [0, ms], unreadMs: [ms, 900] }, 900);
-    expect(runAfter(130)).not.toThrow();
-    expect(runAfter(500)).toThrow(overwrites);
-  });
+  test.each([900, Infinity])(
+    'a node that reads again at %d ms may miss a hang-up during a short pause, but not a long one',
+    (readMs) => {
+      const runAfter = (ms: number) => () =>
+        overtake({ hungUpMs: 90, pauseMs: [0, ms], unreadMs: [ms, readMs] }, 900);
+      expect(runAfter(130)).not.toThrow();
+      expect(runAfter(500)).toThrow(overwrites);
+    },
+  );
 
   test('accepts and counts a late write after writes of other keys and of its connection', () => {
     const { checker, send } = start();

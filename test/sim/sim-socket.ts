@@ -57,7 +57,7 @@ export interface SentRequest {
   hungUpAtMicros: number;
   /** All pauses of the process that has read it. */
   pauses: readonly Pause[];
-  /** The times in which the node had stopped reading its socket. */
+  /** The times in which the node had stopped reading its socket. The last may not have ended. */
   socketPauses?: readonly Pause[] | undefined;
   findCircumstances: (() => Circumstances) | undefined;
   /** Whether the node has written the reply. */
@@ -101,7 +101,6 @@ export class SimSocket implements Socket {
   #input: ByteString = '';
   #inputState: 'open' | 'ending' | 'ended' = 'open';
   #isPaused = false;
-  #pausedAtMicros = 0;
   readonly #pauses: Pause[] = [];
   #output: Written[] = [];
   #outputBytes = 0;
@@ -241,12 +240,14 @@ export class SimSocket implements Socket {
 
   pause(): void {
     this.#isPaused = true;
-    this.#pausedAtMicros = this.#options.scheduler.nowMicros;
+    const fromMicros = this.#options.scheduler.nowMicros;
+    this.#pauses.push({ fromMicros, untilMicros: Number.POSITIVE_INFINITY });
   }
 
   resume(): void {
     const untilMicros = this.#options.scheduler.nowMicros;
-    if (this.#isPaused) this.#pauses.push({ fromMicros: this.#pausedAtMicros, untilMicros });
+    const open = this.#isPaused ? this.#pauses.pop() : undefined;
+    if (open !== undefined) this.#pauses.push({ ...open, untilMicros });
     this.#isPaused = false;
     this.#process?.later(1, () => this.#read());
   }
