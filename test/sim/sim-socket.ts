@@ -57,7 +57,7 @@ export interface SentRequest {
   hungUpAtMicros: number;
   /** All pauses of the process that has read it. */
   pauses: readonly Pause[];
-  /** The times in which the node didn't read its socket; each ends at infinity until it resumes. */
+  /** The periods in which the node didn't read its socket. An ongoing one ends at infinity. */
   socketPauses?: readonly Pause[] | undefined;
   findCircumstances: (() => Circumstances) | undefined;
   /** Whether the node has written the reply. */
