@@ -254,7 +254,10 @@ async function pullWithoutArchive(): Promise<void> {
   await site.paste(`${commit}; cd ../colleague; git pull -q ../workstation main
     echo 'user colleague off' >> fencepost/users.acl`);
   const commands = printedCommands(await site.paste(`cd ../colleague; ${setup}`));
-  await expect(site.paste(`cd ../colleague; ${commands}`)).rejects.toThrow("node's archive");
+  const decline = 'cd ../colleague; echo no | script -qec "$COMMANDS" /dev/null >&2';
+  await expect(site.paste(decline, { COMMANDS: commands })).rejects.toThrow(
+    /node's archive.*cancelled, so this node is unchanged/s,
+  );
   await site.paste(`cp *.tar.gz ../colleague; cd ../colleague; ${setup}`);
   expect(await site.paste(`cd ../colleague; ${commands}`)).not.toContain('starting');
   await site.paste('cd ../colleague; cp --parents revisions fencepost/users.acl ../workstation');

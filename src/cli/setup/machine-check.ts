@@ -86,47 +86,38 @@ async function findUnseenRevision(): Promise<string | undefined> {
   const [revision] = linesOf(installed('fencepost/.revision'));
   if (revision === undefined) return undefined;
   const listed = linesOf(read('revisions'));
-  const { missing, isCertain } = listed.includes(revision)
-    ? compareParts(revision, listed)
-    : { missing: ['settings'], isCertain: !listed.includes('untracked') };
-  if (missing.length === 0) return undefined;
+  const isListed = listed.includes(revision);
+  const missing = isListed ? findMissingParts(revision, listed) : [];
+  if (isListed && missing.length === 0) return undefined;
   const changed = files.filter((name) => read(name) !== installed(name));
   const isNewCluster = hasOtherSecret() && changed.includes('fencepost/node.key');
   if (isNewCluster && !given.running) return undefined;
   const changes = changed.flatMap((name) => [`replace ${name}`, ...changedSettings(name)]);
   if (given['new-program']) changes.push(`replace the program with its ${given['new-program']}`);
   if (changes.length === 0) return undefined;
-  const reason = listed.includes(revision)
+  const reason = isListed
     ? `your folder hasn't had this node's ${missing.join(', ')}, which git leaves out. It would:`
     : "your folder hasn't seen what is installed here, so it may be an old copy. It would:";
   const difference = [reason, ...changes.map((change) => `  ${change}`)].join('\n');
-  if (!isCertain) return await confirm(difference);
-  const accept = `echo ${revision} | tee -a revisions >> node-${given.id}/seen`;
+  // A script may have listed the revision on purpose, which looks the same as an incomplete pull.
+  if (isListed || listed.includes('untracked')) return await confirm(difference);
   return [
     difference,
     'This node is unchanged. Use the newest folder, or copy the changes that you want to keep into',
-    `yours, run "${accept}" there,`,
-    'and repeat "fencepost cluster setup".',
+    `yours, run "echo ${revision} >> revisions" there, and repeat "fencepost cluster setup".`,
   ].join('\n');
 }
 
-interface Comparison {
-  /** The names of the installed parts that the folder hasn't had. */
-  readonly missing: readonly string[];
-  /** A fresh checkout has no past, so its secrets may as well be newer than the machine's. */
-  readonly isCertain: boolean;
-}
-
-function compareParts(revision: string, listed: readonly string[]): Comparison {
+/** Returns the names of the installed parts that the folder hasn't had. */
+function findMissingParts(revision: string, listed: readonly string[]): readonly string[] {
   const seen = linesOf(read('seen')).map((line) => line.split(' '));
-  if (seen.some(([name]) => name === revision)) return { missing: [], isCertain: true };
+  if (seen.some(([name]) => name === revision)) return [];
   // Only the last version before the machine's revision counts, and the later ones. Suppose that a
   // colleague has deleted a user: the folder also lacked that user once, but it has it now.
-  const versions = seen.filter((words) => words.length > 1);
   const isEarlier = ([name = '']: readonly string[]): boolean =>
     listed.slice(0, listed.indexOf(revision)).includes(name);
-  const start = versions.findLastIndex(isEarlier);
-  const had = versions.slice(Math.max(start, 0)).map((words) => words.slice(1));
+  const start = seen.findLastIndex(isEarlier);
+  const had = seen.slice(Math.max(start, 0)).map((words) => words.slice(1));
   const parts = installedParts();
   const nameOf = (part: string): string => part.replace(/=\w+$/, '');
   const unknown = parts.filter((part) => !had.some((version) => version.includes(part)));
@@ -136,12 +127,7 @@ function compareParts(revision: string, listed: readonly string[]): Comparison {
   const deleted = usersOf(had.at(-1) ?? [])
     .filter((name) => present.length > 0 && !present.includes(name))
     .filter((name) => had.every((version) => usersOf(version).includes(name)));
-  const missing = [...unknown.map(nameOf), ...deleted.map((name) => `deletion of ${name}`)];
-  // An operator may have received a part, and changed or deleted it before the next setup.
-  const old = had.at(-1)?.filter((part) => had[0]?.includes(part)) ?? [];
-  const keepsOld = old.some((part) => unknown.map(nameOf).includes(nameOf(part)));
-  // A deletion is never certain: this folder may have added the user, and not installed it yet.
-  return { missing, isCertain: start >= 0 && keepsOld };
+  return [...unknown.map(nameOf), ...deleted.map((name) => `deletion of ${name}`)];
 }
 
 /** Returns the same words as `partsOf` in `revisions.ts`. */

@@ -34,6 +34,12 @@ async function install(name: string): Promise<string> {
   return String(stderr);
 }
 
+/** Returns the exit code of the installer's check at a terminal. */
+function answer(name: string, input: string): number | null {
+  const cwd = join(root, name, 'node-1');
+  return spawnSync('script', ['-qec', check, '/dev/null'], { cwd, input }).status;
+}
+
 /** Lets the folder `a` install a change. Its copy `b` gets only the files that git carries. */
 async function pullAfter(change: string): Promise<void> {
   sh(`echo 'user leaver off' >> a/${users}`);
@@ -85,14 +91,31 @@ test('the revisions of 0.8.0 still count, in the folder and on a node', async ()
   expect(sh('cat a/revisions')).toContain(sh('cat sample'));
 });
 
-test.each(changes)('a pull is refused until it has the %s', nightly, async (part, change) => {
+test.each(changes)('a pull gets a warning until it has the %s', nightly, async (part, change) => {
   await pullAfter(change);
-  sh(addUser);
-  const refusal = new RegExp(`hasn't had this node's ${part},.*This node is unchanged`, 's');
-  expect(await install('b')).toMatch(refusal);
-  expect(await install('b')).toMatch(refusal);
-  sh(`cp -r a/fencepost a/${archive} b; ${addUser}`);
+  sh(`${addUser}; cp -r etc before`);
+  const warning = new RegExp(`warning: your folder hasn't had this node's ${part},`);
+  expect(await install('b')).toMatch(warning);
+  sh('cp -r before/. etc');
+  expect(await install('b')).toMatch(warning);
+  sh(`cp -r before/. etc; cp -r a/fencepost a/${archive} b; ${addUser}`);
   expect(await install('b')).toBe('');
+});
+
+test.skipIf(lacks('script'))('a pull without the archive asks at a terminal', async () => {
+  await pullAfter(`echo fix > ${archive}`);
+  await setup('b');
+  expect(['no\n', '\x04', 'yes\n'].map((input) => answer('b', input))).toEqual([1, 1, 0]);
+});
+
+test("a script for 0.8.0 brings an old secret back by appending the node's revision", async () => {
+  await install('a');
+  sh('cp -r a b; openssl rand -hex 32 >> a/fencepost/cluster-secret');
+  await install('a');
+  expect(await install('b')).toContain('This node is unchanged');
+  sh('cat etc/fencepost/.revision >> b/revisions');
+  expect(await install('b')).toMatch(/warning: .* fencepost\/cluster-secret,/);
+  expect(sh('cat etc/fencepost/cluster-secret')).toBe(sh('cat b/fencepost/cluster-secret'));
 });
 
 test('a user that was received and changed again gets only a warning', nightly, async () => {
@@ -136,10 +159,7 @@ test("an outdated copy's commit doesn't disturb the complete folder", nightly, a
 test('a folder of 0.8.0 upgrades its own nodes, and notices an incomplete pull', async () => {
   await pullAfter(`rm node-1/seen; echo fix > ${archive}`);
   sh('rm b/node-1/seen');
-  const refusal = await install('b');
-  expect(refusal).toMatch(/hasn't had this node's archive,.*This node is unchanged/s);
-  sh(`cd b; ${/"(echo .*?)"/.exec(refusal)?.[1]}`);
-  expect(await install('b')).toBe('');
+  expect(await install('b')).toContain("warning: your folder hasn't had this node's archive,");
 });
 
 test('a fresh checkout installs its secrets, with a warning if they differ', async () => {
@@ -161,10 +181,7 @@ test('the installer warns a script of a downgrade, but not of an upgrade', night
 
 test.skipIf(lacks('script'))('the installer asks before a downgrade at a terminal', nightly, () => {
   sh(`echo '{ "version": "0.100.0" }' > etc/package.json`);
-  const cwd = join(root, 'a/node-1');
-  const answer = (input: string) =>
-    spawnSync('script', ['-qec', check, '/dev/null'], { cwd, input }).status;
-  expect(['no\n', '\x04', 'yes\n'].map(answer)).toEqual([1, 1, 0]);
+  expect(['no\n', '\x04', 'yes\n'].map((input) => answer('a', input))).toEqual([1, 1, 0]);
 });
 
 test('a job for 0.7.0 finds the files through a link to cluster.env', () => {
