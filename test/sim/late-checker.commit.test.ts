@@ -139,7 +139,7 @@ describe('LateChecker', () => {
   });
 
   test.each([900, Infinity])(
-    'an overloaded node may miss a hang-up during a short pause, but not a long one (reads at %d ms)',
+    'an overloaded node may miss a hang-up during a short pause, but not a long one (until %d ms)',
     (readMs) => {
       const runAfter = (ms: number) => () =>
         overtake({ hungUpMs: 90, pauseMs: [0, ms], unreadMs: [ms, readMs] }, 900);
