@@ -32,7 +32,8 @@ inspect() {
 check() {
   sh install.sh --check
   check_room
-  sh install.sh --no-start
+  # The operator has already answered the installer's questions.
+  sh install.sh --no-start < /dev/null
   [ -n "$wait" ] || return 0
   rm -rf $data.trial
   restore_to $data.trial --wait 0 --replaces="$(cat replaces)" > /dev/null

@@ -100,7 +100,10 @@ async function findUnseenRevision(): Promise<string | undefined> {
     : "your folder hasn't seen what is installed here, so it may be an old copy. It would:";
   const difference = [reason, ...changes.map((change) => `  ${change}`)].join('\n');
   // A script may have listed the revision on purpose, which looks the same as an incomplete pull.
-  if (isListed || listed.includes('untracked')) return await confirm(difference);
+  if (isListed || listed.includes('untracked')) {
+    const advice = 'Unless you intend that, get the newest files, and repeat';
+    return await confirm(`${difference}\n${advice} "fencepost cluster setup".`);
+  }
   return [
     difference,
     'This node is unchanged. Use the newest folder, or copy the changes that you want to keep into',
@@ -161,7 +164,8 @@ async function findDowngrade(): Promise<string | undefined> {
  */
 async function confirm(warning: string): Promise<string | undefined> {
   process.stderr.write(`node ${given.id}: warning: ${warning}\n`);
-  if (!process.stdin.isTTY) return undefined;
+  // Ansible provides a terminal for the input, but captures the output.
+  if (!process.stdin.isTTY || !process.stderr.isTTY) return undefined;
   process.stderr.write('Type "yes" to install anyway: ');
   const lines = createInterface({ input: process.stdin });
   const { value: answer } = await lines[Symbol.asyncIterator]().next();

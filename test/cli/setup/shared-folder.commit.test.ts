@@ -35,9 +35,9 @@ async function install(name: string): Promise<string> {
 }
 
 /** Returns the exit code of the installer's check at a terminal. */
-function answer(name: string, input: string): number | null {
+function answer(name: string, input: string, command = check): number | null {
   const cwd = join(root, name, 'node-1');
-  return spawnSync('script', ['-qec', check, '/dev/null'], { cwd, input }).status;
+  return spawnSync('script', ['-qec', command, '/dev/null'], { cwd, input }).status;
 }
 
 /** Lets the folder `a` install a change. Its copy `b` gets only the files that git carries. */
@@ -102,10 +102,20 @@ test.each(changes)('a pull gets a warning until it has the %s', nightly, async (
   expect(await install('b')).toBe('');
 });
 
-test.skipIf(lacks('script'))('a pull without the archive asks at a terminal', async () => {
-  await pullAfter(`echo fix > ${archive}`);
+const atTerminal = test.skipIf(lacks('script'));
+
+atTerminal.each(changes)('a pull without the %s asks at a terminal', nightly, async (_, change) => {
+  await pullAfter(change);
   await setup('b');
   expect(['no\n', '\x04', 'yes\n'].map((input) => answer('b', input))).toEqual([1, 1, 0]);
+});
+
+atTerminal('the installer asks only if its question is visible, unlike under Ansible', async () => {
+  await pullAfter(`echo fix > ${archive}`);
+  await setup('b');
+  expect(answer('b', 'no\n')).toBe(1);
+  expect(answer('b', 'no\n', `${check} 2> ../log`)).toBe(0);
+  expect(sh('cat b/log')).toMatch(/warning: .* archive,.*get the newest files/s);
 });
 
 test("a script for 0.8.0 brings an old secret back by appending the node's revision", async () => {
@@ -118,14 +128,14 @@ test("a script for 0.8.0 brings an old secret back by appending the node's revis
   expect(sh('cat etc/fencepost/cluster-secret')).toBe(sh('cat b/fencepost/cluster-secret'));
 });
 
-test('a user that was received and changed again gets only a warning', nightly, async () => {
+test('a user that was received and changed again gets a warning', nightly, async () => {
   await pullAfter(`sed -i 's/^user leaver off/& ~a/' ${users}`);
   sh(`sed 's/^user leaver off/& ~b/' a/${users} > b/${users}`);
   expect(await install('b')).toMatch(/warning: .* user:leaver,/);
   expect(sh(`cat etc/${users}`)).toContain('~b ~a');
 });
 
-test('a user that may have been received and deleted gets only a warning', nightly, async () => {
+test('a user that may have been received and deleted gets a warning', nightly, async () => {
   await pullAfter(`echo 'user guest off' >> ${users}`);
   sh(addUser);
   expect(await install('b')).toMatch(/warning: .* user:guest,/);
@@ -179,7 +189,7 @@ test('the installer warns a script of a downgrade, but not of an upgrade', night
   expect(sh(`cat etc/${config}`)).toContain('max-ttl 5000');
 });
 
-test.skipIf(lacks('script'))('the installer asks before a downgrade at a terminal', nightly, () => {
+atTerminal('the installer asks before a downgrade at a terminal', nightly, () => {
   sh(`echo '{ "version": "0.100.0" }' > etc/package.json`);
   expect(['no\n', '\x04', 'yes\n'].map((input) => answer('a', input))).toEqual([1, 1, 0]);
 });
