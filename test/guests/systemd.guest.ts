@@ -138,14 +138,12 @@ test('eight commands replace two lost machines, and grant no held lock early', a
   const token = await acquire('survivor');
   await expect.poll(() => third.run('grep -rl survivor /var/lib/fencepost')).not.toBe('');
   // Only the wait can protect this lock, because the survivor never hears of it.
-  await third.run('ip route add blackhole 10.0.0.0/30');
+  for (const sender of [first, second]) await sender.run(`ip route add blackhole ${third.address}`);
   const ttlMs = 420_000;
-  await expect
-    .poll(() => onWorkstation(`fencepost call KLOCK unknown holder ${ttlMs}`))
-    .toContain('integer');
+  const request = `fencepost call --node ${first.address}:7379 KLOCK unknown holder ${ttlMs}`;
+  await expect.poll(() => onWorkstation(request)).toContain('integer');
   const endMs = performance.now() + ttlMs;
   for (const machine of [first, second]) await machine.discard();
-  await third.run('ip route delete blackhole 10.0.0.0/30');
   const rivalMs = workers.timeOfGrant('unknown');
   await Promise.all([first, second].map(prepare));
 
