@@ -14,7 +14,7 @@ import { Problem, reading } from './notices.js';
 import { Component } from './packages/preact.js';
 
 /**
- * @import { FindingGroup } from '../src/client/doctor-report.ts'
+ * @import { FindingGroup } from '../src/inspection/doctor-report.ts'
  * @import { Database } from './databases.js'
  * @import { Row } from './lock-table.js'
  * @typedef {{

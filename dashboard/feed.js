@@ -78,7 +78,7 @@ export async function request(path, { db, mayBeSlow, ...options } = {}) {
  *
  * @param {string} name
  * @param {number} db
- * @returns {Promise<import('../src/client/lock-details.ts').LockDetails | null>}
+ * @returns {Promise<import('../src/inspection/lock-details.ts').LockDetails | null>}
  */
 export function findLock(name, db) {
   return request(lockPath(name), { db, mayBeSlow: true }).catch((error) => {

@@ -6,7 +6,7 @@ import { displayText, escapeInvisible } from './names.js';
 import { Problem } from './notices.js';
 import { Component } from './packages/preact.js';
 
-/** @import { DoctorReport, FindingGroup } from '../src/client/doctor-report.ts' */
+/** @import { DoctorReport, FindingGroup } from '../src/inspection/doctor-report.ts' */
 
 /** How many groups to show at first, so that the locks below stay within reach. */
 const shortLength = 3;

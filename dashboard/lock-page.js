@@ -11,9 +11,9 @@ import { TimeLeft } from './time-left.js';
 import { grantId, grantsOf, Timeline } from './timeline.js';
 
 /**
- * @import { HolderDetails, LockDetails } from '../src/client/lock-details.ts'
+ * @import { HolderDetails, LockDetails } from '../src/inspection/lock-details.ts'
  * @import { Database } from './databases.js'
- * @import { HistoryEvent } from '../src/client/lock-events.ts'
+ * @import { HistoryEvent } from '../src/inspection/lock-history.ts'
  * @typedef {'owner' | 'clientName' | 'clientAddress' | 'clientUser'} ClientField
  * @typedef {Pick<HolderDetails, ClientField>} ClientInfo
  * @typedef {ClientInfo & { waitingMs: number }} Waiter

@@ -5,7 +5,7 @@ import { isKept } from './minimum-hold.js';
 import { TimeLeft } from './time-left.js';
 
 /**
- * @import { HolderDetails, LockDetails } from '../src/client/lock-details.ts'
+ * @import { HolderDetails, LockDetails } from '../src/inspection/lock-details.ts'
  * @typedef {LockDetails & { db: number }} Row
  */
 

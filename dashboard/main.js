@@ -94,7 +94,7 @@ class Page extends Component {
  * @extends {Component<OverviewProps>}
  */
 class Overview extends Component {
-  /** @type {Feed<import('../src/client/doctor-report.ts').DoctorReport>} */
+  /** @type {Feed<import('../src/inspection/doctor-report.ts').DoctorReport>} */
   #doctor = new Feed(
     () => request('v1/doctor'),
     () => this.setState({}),

@@ -12,7 +12,7 @@ import { isMinimumHold } from './minimum-hold.js';
 import { displayText } from './names.js';
 
 /**
- * @import { HistoryEvent } from '../src/client/lock-events.ts'
+ * @import { HistoryEvent } from '../src/inspection/lock-history.ts'
  * @import { HolderInfo } from '../src/client/lock-info.ts'
  */
 

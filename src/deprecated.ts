@@ -8,15 +8,15 @@ import { join } from 'node:path';
 import { performance } from 'node:perf_hooks';
 import { Redis, ReplyError } from 'ioredis';
 import { encodeText } from './base/lossless-text.ts';
-import type { IoredisConnection } from './client/ioredis-options.ts';
-import type { IoredisOptions } from './client/ioredis-types.ts';
+import type { IoredisConnection } from './client/options/ioredis-options.ts';
+import type { IoredisOptions } from './client/options/ioredis-types.ts';
 import {
   badOption,
   readMs,
   readOptions,
   readText,
   warnAboutOption,
-} from './client/option-values.ts';
+} from './client/options/option-values.ts';
 
 /** @deprecated Use `ClientOptions` from `fencepost/client`. */
 export type ConnectionOptions = IoredisOptions;

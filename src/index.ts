@@ -2,6 +2,7 @@
 export { FencepostError } from './base/errors.ts';
 export { displayText, encodeText } from './base/lossless-text.ts';
 export { type AcquireOptions, type ClientOptions, FencepostClient } from './client/client.ts';
+export type { LockEvent } from './client/diagnostics.ts';
 export type { ElectionOptions } from './client/election.ts';
 export {
   ClusterDownError,
@@ -11,9 +12,8 @@ export {
   ReplyError,
   UncertainError,
 } from './client/errors.ts';
-export type { IoredisConnection } from './client/ioredis-options.ts';
 export type { Lock } from './client/lock.ts';
-export type { LockEvent } from './client/lock-channels.ts';
 export type { HolderInfo, LockInfo } from './client/lock-info.ts';
-export type { NodeOptions } from './client/settings.ts';
+export type { IoredisConnection } from './client/options/ioredis-options.ts';
+export type { NodeOptions } from './client/options/settings.ts';
 export type { Handover, TakeOverOptions } from './client/terms.ts';

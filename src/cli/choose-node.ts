@@ -1,8 +1,8 @@
 import { once } from 'node:events';
-import { Connection, type Login } from '../client/connection.ts';
+import { Connection, type Login } from '../client/connection/connection.ts';
 import { ReplyError } from '../client/errors.ts';
-import { isTemporary } from '../client/failures.ts';
-import { patienceMsMax } from '../client/lane.ts';
+import { isTemporary } from '../client/routing/failures.ts';
+import { patienceMsMax } from '../client/routing/lane.ts';
 import { pause, timerMsMax } from '../client/timers.ts';
 
 /*

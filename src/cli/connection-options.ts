@@ -3,12 +3,12 @@ import type { ConnectionOptions } from 'node:tls';
 import { type Command, Help, InvalidArgumentError, Option } from 'commander';
 import { splitAddress } from '../base/address.ts';
 import { FencepostError } from '../base/errors.ts';
-import { parseRedisUrl } from '../client/redis-url.ts';
+import { parseRedisUrl } from '../client/options/redis-url.ts';
 import {
   type ClientOptions,
   readSettings as readClientSettings,
   splitNodes,
-} from '../client/settings.ts';
+} from '../client/options/settings.ts';
 import { Config, readSettings } from '../config/config.ts';
 import { chosenSettings, variableOf } from '../config/config-table.ts';
 import { parseTlsFiles } from '../config/pem-files.ts';

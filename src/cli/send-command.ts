@@ -1,8 +1,8 @@
 import type { Writable } from 'node:stream';
 import { messageOf } from '../base/errors.ts';
-import type { Connection, Login } from '../client/connection.ts';
+import type { Connection, Login } from '../client/connection/connection.ts';
 import { ReplyError } from '../client/errors.ts';
-import { isMistake, isTemporary } from '../client/failures.ts';
+import { isMistake, isTemporary } from '../client/routing/failures.ts';
 import { chooseNode, closeAfter, type NodeFailure } from './choose-node.ts';
 import { exitCodeOfReply, exitCodes, withLoginHint } from './exit-codes.ts';
 

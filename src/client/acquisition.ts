@@ -1,13 +1,13 @@
+import { publish } from './diagnostics.ts';
 import { ReplyError } from './errors.ts';
-import { isTemporary } from './failures.ts';
 import type { Confirmation, Lease } from './lease.ts';
-import { type Link, queueMsMax } from './link.ts';
-import { publish } from './lock-channels.ts';
 import { type LockInfo, lockInfoOf } from './lock-info.ts';
-import type { Nodes } from './nodes.ts';
-import type { Answer, PendingRequest, QueueWish } from './pending-request.ts';
+import { isTemporary } from './routing/failures.ts';
+import { type Link, queueMsMax } from './routing/link.ts';
+import type { Nodes } from './routing/nodes.ts';
+import type { Answer, PendingRequest, QueueWish } from './routing/request.ts';
+import type { Node } from './routing/topology.ts';
 import { randomPauseMs, timerMsMax } from './timers.ts';
-import type { Node } from './topology.ts';
 
 /** The lock has other holders. */
 export interface Refusal {

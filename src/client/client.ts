@@ -9,17 +9,16 @@ import {
   mayBlock,
   type Words,
 } from './command-keys.ts';
+import { findLoginUser } from './connection/denials.ts';
 import { Databases } from './databases.ts';
-import { findLoginUser } from './denials.ts';
+import { publish } from './diagnostics.ts';
 import { type Candidate, type ElectionOptions, elect, observe } from './election.ts';
 import { LockLostError, LockTimeoutError, ReplyError } from './errors.ts';
 import { findBlocker, findLock } from './holders.ts';
-import { type IoredisConnection, isIoredis, watchDatabase } from './ioredis-options.ts';
 import { type Confirmation, Lease } from './lease.ts';
 import { Lock } from './lock.ts';
-import { publish } from './lock-channels.ts';
 import { type LockInfo, lockInfoOf } from './lock-info.ts';
-import { closedError, type Nodes } from './nodes.ts';
+import { type IoredisConnection, isIoredis, watchDatabase } from './options/ioredis-options.ts';
 import {
   type Bytes,
   badOption,
@@ -29,10 +28,11 @@ import {
   readSignal,
   readText,
   readWhole,
-} from './option-values.ts';
+} from './options/option-values.ts';
+import { type ClientOptions, readSettings } from './options/settings.ts';
 import { findValue } from './owners.ts';
-import { Trace } from './pending-request.ts';
-import { type ClientOptions, readSettings } from './settings.ts';
+import { closedError, type Nodes } from './routing/nodes.ts';
+import { Trace } from './routing/request.ts';
 import {
   type AcquireOptions,
   type Handover,

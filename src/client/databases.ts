@@ -1,5 +1,5 @@
-import { Nodes } from './nodes.ts';
-import type { Settings } from './settings.ts';
+import type { Settings } from './options/settings.ts';
+import { Nodes } from './routing/nodes.ts';
 
 /**
  * The connections of one client, by database. A connection never changes its database, so a lock is

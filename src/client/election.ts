@@ -1,8 +1,14 @@
 import type { AcquireOptions, FencepostClient } from './client.ts';
-import { isTemporary } from './failures.ts';
 import type { Lock } from './lock.ts';
 import type { LockInfo } from './lock-info.ts';
-import { readFunction, readOptions, readPositive, readSignal, readText } from './option-values.ts';
+import {
+  readFunction,
+  readOptions,
+  readPositive,
+  readSignal,
+  readText,
+} from './options/option-values.ts';
+import { isTemporary } from './routing/failures.ts';
 import { onAbort, pause, randomPauseMs, stayAlive } from './timers.ts';
 
 export interface ElectionOptions {

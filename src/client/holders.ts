@@ -1,5 +1,5 @@
 import { type LockInfo, lockInfoOf } from './lock-info.ts';
-import type { Nodes } from './nodes.ts';
+import type { Nodes } from './routing/nodes.ts';
 
 /** The caller's time is already over, so the error doesn't wait long for the holder's name. */
 const lookupMsMax = 1_000;

@@ -1,15 +1,15 @@
-import type { Leftover } from './backlog.ts';
 import type { Words } from './command-keys.ts';
 import { ReplyError } from './errors.ts';
-import { isTemporary } from './failures.ts';
-import { type LaneName, patienceMsMax } from './lane.ts';
 import { lockInfoOf } from './lock-info.ts';
-import { closedError, type Nodes, replyMsDefault } from './nodes.ts';
-import { badOption } from './option-values.ts';
+import { badOption } from './options/option-values.ts';
 import { generateOwner, ownerInTransit } from './owners.ts';
-import { type RequestOptions, Trace } from './pending-request.ts';
+import type { Leftover } from './routing/backlog.ts';
+import { isTemporary } from './routing/failures.ts';
+import { type LaneName, patienceMsMax } from './routing/lane.ts';
+import { closedError, type Nodes, replyMsDefault } from './routing/nodes.ts';
+import { type RequestOptions, Trace } from './routing/request.ts';
+import type { Node } from './routing/topology.ts';
 import { pause } from './timers.ts';
-import type { Node } from './topology.ts';
 
 export interface LeaseOptions {
   readonly names: readonly [string, ...string[]];

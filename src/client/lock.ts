@@ -1,8 +1,8 @@
+import { type LockEvent, publish } from './diagnostics.ts';
 import { LockLostError, type LossReason, ReplyError } from './errors.ts';
-import { isTemporary } from './failures.ts';
 import type { Confirmation, Lease } from './lease.ts';
-import { type LockEvent, publish } from './lock-channels.ts';
-import { readOptions, readPositive } from './option-values.ts';
+import { readOptions, readPositive } from './options/option-values.ts';
+import { isTemporary } from './routing/failures.ts';
 import type { Handover } from './terms.ts';
 import { randomPauseMs, timerMsMax } from './timers.ts';
 
@@ -201,7 +201,7 @@ export class Lock implements AsyncDisposable {
     } catch (failure) {
       if (this.#isOver) return;
       // A reply such as WRONGPASS explains more than the timeout of the last, shortest attempt.
-      if (isRefusal(failure) || !isRefusal(this.#failure)) this.#failure = failure;
+      if (isFinalReply(failure) || !isFinalReply(this.#failure)) this.#failure = failure;
       // The server may accept the next attempt, even after an error such as OOM.
       this.#extendAfter(Math.min(randomPauseMs(), this.trustedMs));
     }
@@ -219,6 +219,7 @@ export class Lock implements AsyncDisposable {
   }
 }
 
-function isRefusal(failure: unknown): boolean {
+/** Returns whether the server has replied with an error that a retry can't avoid. */
+function isFinalReply(failure: unknown): boolean {
   return failure instanceof ReplyError && !isTemporary(failure);
 }

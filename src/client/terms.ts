@@ -11,7 +11,7 @@ import {
   readSignal,
   readText,
   readWhole,
-} from './option-values.ts';
+} from './options/option-values.ts';
 import { generateOwner, isInTransit, ownerWithValue } from './owners.ts';
 
 export interface AcquireOptions {

@@ -1,7 +1,7 @@
 import RedisParser from 'redis-parser';
 import type { ByteString } from '../base/byte-string.ts';
 import { decodeText, encodeText } from '../base/lossless-text.ts';
-import { withDeniedNames } from '../client/denials.ts';
+import { withDeniedNames } from '../client/connection/denials.ts';
 import { replyErrorOf } from '../client/errors.ts';
 
 /** The server closed the connection without a reply, for example because it is stopping. */

@@ -1,6 +1,6 @@
 import { createRoute, z } from '@hono/zod-openapi';
 import { type FindingField, type FindingGroup, findingFieldList } from '../base/finding-fields.ts';
-import { findDoctorReport } from '../client/doctor-report.ts';
+import { findDoctorReport } from '../inspection/doctor-report.ts';
 import { problemOf, respond } from './problem.ts';
 import { exactBytes, json } from './schemas.ts';
 import type { App } from './types.ts';

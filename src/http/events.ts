@@ -4,7 +4,7 @@ import { Glob } from '../base/glob.ts';
 import { jsonText } from '../base/json-text.ts';
 import { limits } from '../base/limits.ts';
 import { encodeText } from '../base/lossless-text.ts';
-import { changeChannel, EventReader, trackingCommand } from '../client/lock-events.ts';
+import { changeChannel, EventReader, trackingCommand } from '../inspection/lock-history.ts';
 import type { Admission } from './admission.ts';
 import type { Connection } from './connection.ts';
 import { checkFields } from './fields.ts';

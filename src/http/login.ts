@@ -1,6 +1,6 @@
 import type { Context } from 'hono';
 import { decodeText, isBinary } from '../base/lossless-text.ts';
-import { findLoginUser } from '../client/denials.ts';
+import { findLoginUser } from '../client/connection/denials.ts';
 import { Connection, type ConnectionOptions } from './connection.ts';
 import { Problem } from './problem.ts';
 import type { Backend, Env } from './types.ts';

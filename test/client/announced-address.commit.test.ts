@@ -1,7 +1,7 @@
 import { once } from 'node:events';
 import { createServer, type Socket } from 'node:net';
 import { expect, onTestFinished, test } from 'vitest';
-import { Nodes } from '../../src/client/nodes.ts';
+import { Nodes } from '../../src/client/routing/nodes.ts';
 import { array, bulk, encodeReply, integer, OK, type Reply } from '../../src/resp/reply.ts';
 import { addressOf } from '../../src/server/listener.ts';
 

@@ -3,7 +3,7 @@ import { once } from 'node:events';
 import { createServer } from 'node:net';
 import { promisify } from 'node:util';
 import { expect, onTestFinished, test } from 'vitest';
-import { Backlog } from '../../src/client/backlog.ts';
+import { Backlog } from '../../src/client/routing/backlog.ts';
 import { FencepostClient } from '../../src/index.ts';
 import { array, bulk, encodeReply, integer } from '../../src/resp/reply.ts';
 import { addressOf } from '../../src/server/listener.ts';

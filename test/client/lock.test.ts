@@ -3,7 +3,7 @@ import { type Candidate, elect } from '../../src/client/election.ts';
 import { ReplyError } from '../../src/client/errors.ts';
 import { Lease } from '../../src/client/lease.ts';
 import { Lock } from '../../src/client/lock.ts';
-import type { Nodes } from '../../src/client/nodes.ts';
+import type { Nodes } from '../../src/client/routing/nodes.ts';
 
 beforeEach(() => {
   vi.useFakeTimers();

@@ -1,7 +1,7 @@
 import { copyFileSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { afterAll, expect, onTestFinished, test } from 'vitest';
-import { clusterStatusOf } from '../../src/client/cluster-status.ts';
+import { clusterStatusOf } from '../../src/inspection/cluster-status.ts';
 import { type CertificatePaths, TestAuthority } from '../harness/certificates.ts';
 import { NodeGroup } from '../harness/node-group.ts';
 import { repositoryFolder } from '../harness/product.ts';

@@ -1,7 +1,7 @@
 import fs from 'node:fs';
 import { join } from 'node:path';
 import { expect, onTestFinished, test } from 'vitest';
-import { type ClusterStatus, clusterStatusOf } from '../../src/client/cluster-status.ts';
+import { type ClusterStatus, clusterStatusOf } from '../../src/inspection/cluster-status.ts';
 import { NodeGroup } from '../harness/node-group.ts';
 import { repositoryFolder } from '../harness/product.ts';
 import { buildRelease, lacksRelease } from '../harness/release-build.ts';

@@ -81,7 +81,8 @@ export const layers: Readonly<Record<string, Layer>> = {
   recovery: { mayImport: [...belowCluster, 'cluster'], pure: false },
   node: { mayImport: belowNode, pure: false },
   client: { mayImport: ['base', 'dial', 'keyspace/slot.ts'], pure: false },
-  http: { mayImport: ['base', 'dial/read-deadline.ts', 'client'], pure: false },
+  inspection: { mayImport: ['base', 'client'], pure: false },
+  http: { mayImport: ['base', 'dial/read-deadline.ts', 'client', 'inspection'], pure: false },
   config: { mayImport: [...belowCluster, 'cluster'], pure: false },
   telemetry: { mayImport: [...belowNode, 'node', 'config'], pure: false },
   server: {
@@ -100,6 +101,7 @@ export const layers: Readonly<Record<string, Layer>> = {
       'store',
       'recovery',
       'client',
+      'inspection',
       'config',
       'telemetry',
       'server',

@@ -3,7 +3,7 @@ import { FencepostError, messageOf } from '../../base/errors.ts';
 import { limits } from '../../base/limits.ts';
 import { encodeText } from '../../base/lossless-text.ts';
 import type { Words } from '../../client/command-keys.ts';
-import { Connection } from '../../client/connection.ts';
+import { Connection } from '../../client/connection/connection.ts';
 import { ReplyError } from '../../client/errors.ts';
 import { timerMsMax } from '../../client/timers.ts';
 import { exitCodes } from '../exit-codes.ts';

@@ -2,7 +2,7 @@ import { FencepostError, messageOf } from '../../base/errors.ts';
 import { displayText } from '../../base/lossless-text.ts';
 import { FencepostClient } from '../../client/client.ts';
 import { LockTimeoutError } from '../../client/errors.ts';
-import { readSettings } from '../../client/settings.ts';
+import { readSettings } from '../../client/options/settings.ts';
 import { readArgument, readName } from '../arguments.ts';
 import { type ClientFlags, clientOptions } from '../connection-options.ts';
 import { ttlMsDefault } from '../duration.ts';

@@ -5,7 +5,7 @@ import path from 'node:path';
 import { FencepostError, messageOf } from '../../base/errors.ts';
 import { displayText } from '../../base/lossless-text.ts';
 import { quoted } from '../../client/errors.ts';
-import type { Settings } from '../../client/settings.ts';
+import type { Settings } from '../../client/options/settings.ts';
 import { replaceFile } from '../../store/replace-file.ts';
 import { type Callers, distanceBetween, mayBeRunning, readCallers } from './callers.ts';
 import { findRecord, LeaseTraces, type TraceKind } from './lease-traces.ts';

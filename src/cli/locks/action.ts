@@ -1,9 +1,9 @@
 import { displayText } from '../../base/lossless-text.ts';
 import type { ClientOptions, FencepostClient } from '../../client/client.ts';
 import { LockTimeoutError } from '../../client/errors.ts';
-import type { Call } from '../../client/inspection.ts';
 import type { Lock } from '../../client/lock.ts';
-import type { LockSort } from '../../client/lock-details.ts';
+import type { Call } from '../../inspection/inspect-locks.ts';
+import type { LockSort } from '../../inspection/lock-details.ts';
 import type { Output } from '../output.ts';
 
 /* The parts that the actions of the lock commands share. */

@@ -1,8 +1,8 @@
 import { encodeText } from '../../base/lossless-text.ts';
 import { isPlainWord, shellWordOf } from '../../base/pasted-commands.ts';
 import { quoted } from '../../client/errors.ts';
-import { findDatabases } from '../../client/inspection.ts';
-import { readSettings } from '../../client/settings.ts';
+import { readSettings } from '../../client/options/settings.ts';
+import { findDatabases } from '../../inspection/inspect-locks.ts';
 import { writeError } from '../exit-codes.ts';
 import { type Context, callOf } from './action.ts';
 

@@ -1,10 +1,10 @@
 import { FencepostError } from '../../base/errors.ts';
 import { displayText } from '../../base/lossless-text.ts';
 import { quoted } from '../../client/errors.ts';
-import { inspectLock } from '../../client/inspection.ts';
-import type { LockDetails } from '../../client/lock-details.ts';
-import { findEvents, readList } from '../../client/lock-events.ts';
 import type { HolderInfo, LockInfo } from '../../client/lock-info.ts';
+import { inspectLock } from '../../inspection/inspect-locks.ts';
+import type { LockDetails } from '../../inspection/lock-details.ts';
+import { findEvents, readList } from '../../inspection/lock-history.ts';
 import { formatDuration } from '../duration.ts';
 import { exitCodes, reportNotHeld, writeError } from '../exit-codes.ts';
 import { nameCell } from '../output.ts';

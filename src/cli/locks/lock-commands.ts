@@ -1,7 +1,7 @@
 import { type Command, InvalidArgumentError, Option } from 'commander';
 import { FencepostError } from '../../base/errors.ts';
 import { LockTimeoutError } from '../../client/errors.ts';
-import { lockSorts } from '../../client/lock-details.ts';
+import { lockSorts } from '../../inspection/lock-details.ts';
 import { quotedInputOption, readArgument, readName } from '../arguments.ts';
 import {
   type ClientFlags,

@@ -1,7 +1,7 @@
 import { formatDuration } from '../../base/duration-text.ts';
 import { findMinimumHoldMs } from '../../base/minimum-hold.ts';
-import type { HistoryEvent } from '../../client/lock-events.ts';
 import type { HolderInfo } from '../../client/lock-info.ts';
+import type { HistoryEvent } from '../../inspection/lock-history.ts';
 import { nameCell } from '../output.ts';
 
 export function eventCells(event: HistoryEvent): readonly (string | number | null)[] {

@@ -1,14 +1,14 @@
 import { FencepostError } from '../../base/errors.ts';
 import type { FencepostClient } from '../../client/client.ts';
+import type { LockInfo } from '../../client/lock-info.ts';
 import {
   databasesOf,
   ignoreReplyError,
   inspectFirst,
   rankOf,
   type SortOptions,
-} from '../../client/inspection.ts';
-import type { LockSort } from '../../client/lock-details.ts';
-import type { LockInfo } from '../../client/lock-info.ts';
+} from '../../inspection/inspect-locks.ts';
+import type { LockSort } from '../../inspection/lock-details.ts';
 import { exitCodes, writeError } from '../exit-codes.ts';
 import { type Action, type Context, callOf, type LockOptions } from './action.ts';
 import { explainNoMatch, findChosenDatabase, nameOtherDatabases } from './hints.ts';

@@ -1,9 +1,9 @@
 import { formatDuration } from '../../base/duration-text.ts';
 import { displayText, encodeText } from '../../base/lossless-text.ts';
 import { forceCommand } from '../../base/pasted-commands.ts';
-import type { HolderDetails, LockDetails } from '../../client/lock-details.ts';
 import type { HolderInfo, LockInfo } from '../../client/lock-info.ts';
-import { isKept } from '../../client/lock-sentences.ts';
+import type { HolderDetails, LockDetails } from '../../inspection/lock-details.ts';
+import { isKept } from '../../inspection/lock-sentences.ts';
 import { escapeControls, formatTable, nameCell } from '../output.ts';
 import { clientOf } from './lock-events.ts';
 

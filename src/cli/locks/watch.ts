@@ -1,17 +1,17 @@
 import { on } from 'node:events';
 import { Glob } from '../../base/glob.ts';
 import { decodeText, encodeText } from '../../base/lossless-text.ts';
-import { connect, encodeArgument, type Login } from '../../client/connection.ts';
+import { connect, encodeArgument, type Login } from '../../client/connection/connection.ts';
 import { failureOf } from '../../client/errors.ts';
-import { isTemporary } from '../../client/failures.ts';
+import { readSettings } from '../../client/options/settings.ts';
+import { isTemporary } from '../../client/routing/failures.ts';
+import { pause } from '../../client/timers.ts';
 import {
   changeChannel,
   EventReader,
   type HistoryEvent,
   trackingCommand,
-} from '../../client/lock-events.ts';
-import { readSettings } from '../../client/settings.ts';
-import { pause } from '../../client/timers.ts';
+} from '../../inspection/lock-history.ts';
 import { chooseNode } from '../choose-node.ts';
 import { exitCodes } from '../exit-codes.ts';
 import { formatCell, nameCell, type Output } from '../output.ts';

@@ -2,10 +2,13 @@ import fs from 'node:fs';
 import { open } from 'node:fs/promises';
 import { pipeline } from 'node:stream/promises';
 import { FencepostError } from '../../base/errors.ts';
-import type { Connection } from '../../client/connection.ts';
+import type { Connection } from '../../client/connection/connection.ts';
 import { ClusterDownError, ReplyError } from '../../client/errors.ts';
-import { isMistake } from '../../client/failures.ts';
-import { type ClientOptions, readSettings as readClientSettings } from '../../client/settings.ts';
+import {
+  type ClientOptions,
+  readSettings as readClientSettings,
+} from '../../client/options/settings.ts';
+import { isMistake } from '../../client/routing/failures.ts';
 import { describeUsers, userDb } from '../../commands/users/users.ts';
 import { findLongestLease } from '../../recovery/longest-lease.ts';
 import { countHiddenValues, countKeys, readBackup, verifyBackup } from '../../recovery/restore.ts';

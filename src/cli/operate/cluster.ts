@@ -1,6 +1,10 @@
 import { setTimeout as sleep } from 'node:timers/promises';
-import { type ClusterStatus, clusterStatusOf, nodeSummaryOf } from '../../client/cluster-status.ts';
 import { hasOnePartition, nameNodes } from '../../commands/server/cluster-view.ts';
+import {
+  type ClusterStatus,
+  clusterStatusOf,
+  nodeSummaryOf,
+} from '../../inspection/cluster-status.ts';
 import { formatDuration } from '../duration.ts';
 import { exitCodes, lostMajorityAdvice } from '../exit-codes.ts';
 import { formatTable } from '../output.ts';

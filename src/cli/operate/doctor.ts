@@ -5,7 +5,7 @@ import {
   type DoctorReport,
   type FindingGroup,
   findDoctorReport,
-} from '../../client/doctor-report.ts';
+} from '../../inspection/doctor-report.ts';
 import { formatDuration } from '../duration.ts';
 import { exitCodes } from '../exit-codes.ts';
 import { escapeControls } from '../output.ts';

@@ -1,10 +1,10 @@
 import fs from 'node:fs';
 import { FencepostError, messageOf } from '../../base/errors.ts';
-import { clusterStatusOf } from '../../client/cluster-status.ts';
 import { ClusterDownError, ReplyError } from '../../client/errors.ts';
-import { isMistake } from '../../client/failures.ts';
-import { type ClientOptions, readSettings } from '../../client/settings.ts';
+import { type ClientOptions, readSettings } from '../../client/options/settings.ts';
+import { isMistake } from '../../client/routing/failures.ts';
 import { SYNTAX_ERROR } from '../../commands/arguments.ts';
+import { clusterStatusOf } from '../../inspection/cluster-status.ts';
 import { DIVERGED } from '../../recovery/backup.ts';
 import { verifyBackup } from '../../recovery/restore.ts';
 import {

@@ -3,9 +3,9 @@ import { messageOf } from '../../base/errors.ts';
 import { findMinimumHoldMs } from '../../base/minimum-hold.ts';
 import type { FencepostClient } from '../../client/client.ts';
 import { quoted } from '../../client/errors.ts';
-import { isTemporary } from '../../client/failures.ts';
-import type { HolderFacts, LockFacts } from '../../client/lock-details.ts';
 import { type HolderInfo, type LockInfo, lockInfoOf } from '../../client/lock-info.ts';
+import { isTemporary } from '../../client/routing/failures.ts';
+import type { HolderFacts, LockFacts } from '../../inspection/lock-details.ts';
 import { formatDuration } from '../duration.ts';
 import { findRecord } from './hold-record.ts';
 

@@ -1,7 +1,7 @@
 import { decodeText } from '../../base/lossless-text.ts';
-import type { ClusterStatus } from '../../client/cluster-status.ts';
 import { quoted } from '../../client/errors.ts';
 import { chosenSettings } from '../../config/config-table.ts';
+import type { ClusterStatus } from '../../inspection/cluster-status.ts';
 import { fencepostVersion } from '../../telemetry/version.ts';
 import type { History } from './history.ts';
 import { membersOf } from './members.ts';

@@ -2,7 +2,7 @@ import { once } from 'node:events';
 import http from 'node:http';
 import https from 'node:https';
 import { messageOf } from '../../base/errors.ts';
-import { type ClusterStatus, clusterStatusOf } from '../../client/cluster-status.ts';
+import { type ClusterStatus, clusterStatusOf } from '../../inspection/cluster-status.ts';
 import { writeError } from '../exit-codes.ts';
 import { type Draft, refusal } from './draft.ts';
 import { readHistory } from './history.ts';

@@ -1,7 +1,7 @@
 import { messageOf } from '../../base/errors.ts';
-import { type ClusterStatus, clusterStatusOf, readPairs } from '../../client/cluster-status.ts';
-import { Connection } from '../../client/connection.ts';
+import { Connection } from '../../client/connection/connection.ts';
 import { ClusterDownError, ReplyError } from '../../client/errors.ts';
+import { type ClusterStatus, clusterStatusOf, readPairs } from '../../inspection/cluster-status.ts';
 import { closeAfter } from '../choose-node.ts';
 import { loginCommands } from '../send-command.ts';
 import { type Member, withPort } from './members.ts';

@@ -1,5 +1,5 @@
 import fs from 'node:fs';
-import type { Login } from '../../client/connection.ts';
+import type { Login } from '../../client/connection/connection.ts';
 import { describeUsers } from '../../commands/users/users.ts';
 import { fingerprintOf } from '../../config/pem-files.ts';
 import { readPasswordFile } from '../../config/secret-files.ts';

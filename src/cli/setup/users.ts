@@ -1,7 +1,7 @@
 import { randomBytes } from 'node:crypto';
 import { byteStringOfText, bytesOf } from '../../base/byte-string.ts';
 import { decodeText } from '../../base/lossless-text.ts';
-import type { Login } from '../../client/connection.ts';
+import type { Login } from '../../client/connection/connection.ts';
 import { quoted } from '../../client/errors.ts';
 import { createCommandTable } from '../../commands/command.ts';
 import { describeUsers, type Users } from '../../commands/users/users.ts';

@@ -2,7 +2,7 @@ import { once } from 'node:events';
 import { type AddressInfo, connect, createServer } from 'node:net';
 import { onTestFinished, vi } from 'vitest';
 import { ReplyError } from '../../../src/client/errors.ts';
-import { Nodes } from '../../../src/client/nodes.ts';
+import { Nodes } from '../../../src/client/routing/nodes.ts';
 import { Connection } from '../../harness/connection.ts';
 import type { CommandResult } from '../../harness/run-command.ts';
 import { runMain } from '../../harness/run-main.ts';

@@ -1,7 +1,7 @@
 import { Redis } from 'ioredis';
 import { afterAll, beforeAll, expect, onTestFinished, test } from 'vitest';
-import type { HolderDetails } from '../../../src/client/lock-details.ts';
 import { FencepostClient } from '../../../src/index.ts';
+import type { HolderDetails } from '../../../src/inspection/lock-details.ts';
 import { NodeGroup } from '../../harness/node-group.ts';
 import { runFencepost } from '../../harness/run-command.ts';
 import { EXTEND, RANDOM_A } from '../../policies/doctor/clinic.ts';

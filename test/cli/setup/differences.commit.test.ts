@@ -8,7 +8,7 @@ import {
 } from '../../../src/cli/setup/differences.ts';
 import { membersOf } from '../../../src/cli/setup/members.ts';
 import type { Target } from '../../../src/cli/setup/target.ts';
-import type { ClusterStatus } from '../../../src/client/cluster-status.ts';
+import type { ClusterStatus } from '../../../src/inspection/cluster-status.ts';
 
 const shown = (changes: readonly Change[]) =>
   changes

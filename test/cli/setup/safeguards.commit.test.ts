@@ -14,7 +14,7 @@ import { type Plan, planFile } from '../../../src/cli/setup/restore-checks.ts';
 import { setUp } from '../../../src/cli/setup/setup.ts';
 import { type NodeView, survey, withNode } from '../../../src/cli/setup/survey.ts';
 import type { Target } from '../../../src/cli/setup/target.ts';
-import type { Connection } from '../../../src/client/connection.ts';
+import type { Connection } from '../../../src/client/connection/connection.ts';
 import { publicClusterId } from '../../../src/cluster/cluster-identity.ts';
 import { withStore } from '../../../src/recovery/restore.ts';
 import { fencepostVersion } from '../../../src/telemetry/version.ts';

@@ -1,6 +1,6 @@
 import { FencepostError } from '../../../src/base/errors.ts';
 import { ReplyError } from '../../../src/client/errors.ts';
-import { isTemporary } from '../../../src/client/failures.ts';
+import { isTemporary } from '../../../src/client/routing/failures.ts';
 import { pause } from '../../../src/client/timers.ts';
 import { type FencepostClient, type Lock, LockTimeoutError } from '../../../src/index.ts';
 import { elapse } from '../../harness/elapse.ts';

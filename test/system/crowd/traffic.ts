@@ -1,5 +1,5 @@
 import type { Words } from '../../../src/client/command-keys.ts';
-import { Connection } from '../../../src/client/connection.ts';
+import { Connection } from '../../../src/client/connection/connection.ts';
 import { Lease } from '../../../src/client/lease.ts';
 import { monotonicMs } from '../../harness/elapse.ts';
 

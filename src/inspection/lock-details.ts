@@ -1,6 +1,7 @@
 // The dashboard imports these types, so this file must not depend on Node.js.
+
+import type { HolderInfo, LockInfo } from '../client/lock-info.ts';
 import type { FindingGroup } from './doctor-report.ts';
-import type { HolderInfo, LockInfo } from './lock-info.ts';
 
 /*
  * The facts that answer an operator's questions about a lock: is its holder alive, and who is

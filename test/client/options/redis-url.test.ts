@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest';
-import { parseRedisUrl } from '../../src/client/redis-url.ts';
+import { parseRedisUrl } from '../../../src/client/options/redis-url.ts';
 
 test.each([
   ['redis://cache', {}],

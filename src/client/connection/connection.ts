@@ -1,14 +1,14 @@
 import type { ConnectionOptions as TlsOptions } from 'node:tls';
 import { Command, Redis, type RedisOptions } from 'ioredis';
-import { splitAddress } from '../base/address.ts';
-import { findErrorKind } from '../base/error-kind.ts';
-import { assert, FencepostError } from '../base/errors.ts';
-import { decodeText, encodeText, isBinary } from '../base/lossless-text.ts';
-import type { Words } from './command-keys.ts';
+import { splitAddress } from '../../base/address.ts';
+import { findErrorKind } from '../../base/error-kind.ts';
+import { assert, FencepostError } from '../../base/errors.ts';
+import { decodeText, encodeText, isBinary } from '../../base/lossless-text.ts';
+import type { Words } from '../command-keys.ts';
+import { failureOf, findHttpProblem, ReplyError, replyErrorOf } from '../errors.ts';
 import { Connector, type ConnectorOptions, type Inquiry } from './connector.ts';
 import { findLoginUser, withDeniedNames } from './denials.ts';
-import { failureOf, findHttpProblem, ReplyError, replyErrorOf } from './errors.ts';
-import { encodeRequest } from './request.ts';
+import { encodeRequest } from './encode-request.ts';
 import { answersPing, findTlsProblem, type Target } from './tls-problems.ts';
 
 /** How to connect and log in to a node. */

@@ -1,5 +1,5 @@
 import type { ClusterOptions, RedisOptions } from 'ioredis';
-import { FencepostError } from '../base/errors.ts';
+import { FencepostError } from '../../base/errors.ts';
 import type { ClientOptions, NodeOptions } from './settings.ts';
 
 /**

@@ -1,6 +1,6 @@
-import { findDeniedUser, findErrorKind } from '../base/error-kind.ts';
-import { keyPositionsOf, type Words } from './command-keys.ts';
-import { quoted, ReplyError } from './errors.ts';
+import { findDeniedUser, findErrorKind } from '../../base/error-kind.ts';
+import { keyPositionsOf, type Words } from '../command-keys.ts';
+import { quoted, ReplyError } from '../errors.ts';
 
 /*
  * Redis refuses a key with `NOPERM No permissions to access a key`, which names neither the user

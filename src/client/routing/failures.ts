@@ -1,6 +1,6 @@
-import { findErrorKind } from '../base/error-kind.ts';
-import { FencepostError } from '../base/errors.ts';
-import { ClusterDownError, ReplyError, UncertainError } from './errors.ts';
+import { findErrorKind } from '../../base/error-kind.ts';
+import { FencepostError } from '../../base/errors.ts';
+import { ClusterDownError, ReplyError, UncertainError } from '../errors.ts';
 
 /** The failed attempts of one request: decides whether to try again, and which error to report. */
 export class Failures {
@@ -20,7 +20,7 @@ export class Failures {
 
   /** Returns the error to report, or undefined if the request should be tried again. */
   add(failure: unknown, address: string): unknown {
-    if (this.isInFlight && !isRefusal(failure)) {
+    if (this.isInFlight && !isUnavailable(failure)) {
       return failure instanceof ReplyError ? failure : noReply(MAY_HAVE_RUN, failure);
     }
     this.isInFlight = false;
@@ -56,7 +56,7 @@ export class Failures {
 export function isTemporary(failure: unknown): boolean {
   if (!(failure instanceof ReplyError)) return !isMistake(failure);
   if (failure instanceof UncertainError || failure.code === 'TRYAGAIN') return true;
-  return isLate(failure) || isRefusal(failure);
+  return isLate(failure) || isUnavailable(failure);
 }
 
 /** Returns whether a node has dropped a delayed command, because its key was written meanwhile. */
@@ -72,7 +72,7 @@ export function isMistake(failure: unknown): boolean {
 const MAY_HAVE_RUN = '; the command may have run';
 
 /** Returns whether the node can't run commands now, and certainly hasn't run this one. */
-function isRefusal(failure: unknown): boolean {
+function isUnavailable(failure: unknown): boolean {
   if (failure instanceof ClusterDownError) return true;
   if (!(failure instanceof ReplyError)) return false;
   return failure.code === 'LOADING' || findErrorKind(failure.message) === 'too-many-clients';

@@ -1,5 +1,5 @@
-import { encodeText } from '../base/lossless-text.ts';
-import type { Words } from './command-keys.ts';
+import { encodeText } from '../../base/lossless-text.ts';
+import type { Words } from '../command-keys.ts';
 
 /** Encodes a command as RESP. Its words are lossless text. */
 export function encodeRequest(words: Words): Buffer {

@@ -3,7 +3,7 @@ import { cpSync, mkdirSync, mkdtempSync, rmSync, symlinkSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { dirname, join } from 'node:path';
 import { expect, onTestFinished, test } from 'vitest';
-import { repositoryFolder } from '../harness/product.ts';
+import { repositoryFolder } from '../../harness/product.ts';
 
 /*
  * The package bundles one version of ioredis, and an application may have any other. The files in

@@ -1,13 +1,13 @@
 import process from 'node:process';
 import timers from 'node:timers';
-import { ChurnMap, ChurnSet } from '../base/churn-map.ts';
-import { isUnknownOption } from '../base/error-kind.ts';
-import { limits } from '../base/limits.ts';
-import { isSessionLock } from './command-keys.ts';
-import type { Connection } from './connection.ts';
-import { failureOf, ReplyError, UncertainError } from './errors.ts';
+import { ChurnMap, ChurnSet } from '../../base/churn-map.ts';
+import { isUnknownOption } from '../../base/error-kind.ts';
+import { limits } from '../../base/limits.ts';
+import { isSessionLock } from '../command-keys.ts';
+import type { Connection } from '../connection/connection.ts';
+import { failureOf, ReplyError, UncertainError } from '../errors.ts';
 import type { Lane } from './lane.ts';
-import type { Copy, Outcome, PendingRequest } from './pending-request.ts';
+import type { Copy, Outcome, PendingRequest } from './request.ts';
 
 /** The server needs a finite time. A client that waits for longer than a day queues again. */
 export const queueMsMax = 86_400_000;

@@ -3,8 +3,8 @@ import { readFileSync } from 'node:fs';
 import { type AddressInfo, connect, createServer, type Server } from 'node:net';
 import { createServer as createTlsServer, type TlsOptions } from 'node:tls';
 import { afterAll, beforeAll, describe, expect, onTestFinished, test, vi } from 'vitest';
-import { findTlsProblem, type Target } from '../../src/client/tls-problems.ts';
-import { TestAuthority } from '../harness/certificates.ts';
+import { findTlsProblem, type Target } from '../../../src/client/connection/tls-problems.ts';
+import { TestAuthority } from '../../harness/certificates.ts';
 
 const authority = new TestAuthority();
 const files = authority.issue('own');

@@ -1,9 +1,9 @@
 import { isUnknownOption } from '../base/error-kind.ts';
 import { limits } from '../base/limits.ts';
+import { ReplyError } from '../client/errors.ts';
+import { decodeMap, type HolderInfo, type LockInfo, lockInfoOf } from '../client/lock-info.ts';
 import { findingGroupOf } from './doctor-report.ts';
-import { ReplyError } from './errors.ts';
 import type { HolderDetails, HolderFacts, LockDetails, LockSort } from './lock-details.ts';
-import { decodeMap, type HolderInfo, type LockInfo, lockInfoOf } from './lock-info.ts';
 import { blockedTextOf, connectionTextOf, extensionTextOf } from './lock-sentences.ts';
 
 /*

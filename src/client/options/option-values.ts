@@ -1,5 +1,5 @@
-import { FencepostError } from '../base/errors.ts';
-import { decodeText, encodeText } from '../base/lossless-text.ts';
+import { FencepostError } from '../../base/errors.ts';
+import { decodeText, encodeText } from '../../base/lossless-text.ts';
 
 /*
  * JavaScript programs pass values of any type, such as the strings of `process.env`. These

@@ -7,9 +7,9 @@ import {
   type TLSSocket,
 } from 'node:tls';
 import { AbstractConnector } from 'ioredis';
-import { Dial } from '../dial/dial.ts';
-import { hostNames } from '../dial/host-name.ts';
-import { isLookupProcessStarting } from '../dial/lookup.ts';
+import { Dial } from '../../dial/dial.ts';
+import { hostNames } from '../../dial/host-name.ts';
+import { isLookupProcessStarting } from '../../dial/lookup.ts';
 import type { Target } from './tls-problems.ts';
 
 /** A request to a Sentinel for the node to connect to. */

@@ -1,5 +1,5 @@
-import { splitAddress } from '../base/address.ts';
-import type { Login } from './connection.ts';
+import { splitAddress } from '../../base/address.ts';
+import type { Login } from '../connection/connection.ts';
 import { type IoredisConnection, isIoredis, readIoredis } from './ioredis-options.ts';
 import type { TlsOptions } from './ioredis-types.ts';
 import {

@@ -1,7 +1,7 @@
-import { encodeText } from '../base/lossless-text.ts';
-import { slotOf } from '../keyspace/slot.ts';
+import { encodeText } from '../../base/lossless-text.ts';
+import { slotOf } from '../../keyspace/slot.ts';
+import { joinAddress, type Settings } from '../options/settings.ts';
 import { type Lane, type LaneName, patienceMsMax } from './lane.ts';
-import { joinAddress, type Settings } from './settings.ts';
 
 export interface Node {
   readonly address: string;

@@ -1,9 +1,9 @@
-import type { Words } from './command-keys.ts';
+import type { Words } from '../command-keys.ts';
+import { timerMsMax } from '../timers.ts';
 import { Failures } from './failures.ts';
 import type { Lane, LaneName } from './lane.ts';
 import type { Link } from './link.ts';
 import type { Place } from './order.ts';
-import { timerMsMax } from './timers.ts';
 import type { Node } from './topology.ts';
 
 /*

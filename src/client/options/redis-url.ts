@@ -1,4 +1,4 @@
-import { FencepostError } from '../base/errors.ts';
+import { FencepostError } from '../../base/errors.ts';
 
 /** The parts of a `redis://` or `rediss://` URL. Those that it omits are undefined. */
 export interface RedisUrl {

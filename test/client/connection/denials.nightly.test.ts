@@ -1,13 +1,13 @@
 import { once } from 'node:events';
 import { afterAll, beforeAll, expect, onTestFinished, test } from 'vitest';
-import { findErrorKind } from '../../src/base/error-kind.ts';
-import { withDeniedNames } from '../../src/client/denials.ts';
-import { ReplyError } from '../../src/client/errors.ts';
-import { FencepostClient } from '../../src/index.ts';
-import { Connection } from '../harness/connection.ts';
-import { findFreePort } from '../harness/free-port.ts';
-import { runMain } from '../harness/run-main.ts';
-import { type ServerProcess, startServer } from '../harness/server-process.ts';
+import { findErrorKind } from '../../../src/base/error-kind.ts';
+import { withDeniedNames } from '../../../src/client/connection/denials.ts';
+import { ReplyError } from '../../../src/client/errors.ts';
+import { FencepostClient } from '../../../src/index.ts';
+import { Connection } from '../../harness/connection.ts';
+import { findFreePort } from '../../harness/free-port.ts';
+import { runMain } from '../../harness/run-main.ts';
+import { type ServerProcess, startServer } from '../../harness/server-process.ts';
 
 const refusal = 'NOPERM No permissions to access a key';
 const named = `${refusal} (user 'ann', key 'other')`;

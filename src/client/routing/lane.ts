@@ -1,9 +1,9 @@
-import type { Connection } from './connection.ts';
+import type { Connection } from '../connection/connection.ts';
+import { backoffMs } from '../timers.ts';
 import { isTemporary } from './failures.ts';
 import { Link } from './link.ts';
-import type { Copy, PendingRequest } from './pending-request.ts';
 import type { Pollers } from './pollers.ts';
-import { backoffMs } from './timers.ts';
+import type { Copy, PendingRequest } from './request.ts';
 import type { Node } from './topology.ts';
 
 /**

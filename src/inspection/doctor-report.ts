@@ -1,6 +1,6 @@
 // The dashboard imports these types, so this file must not depend on Node.js.
 import { type FindingGroup, findingFieldList } from '../base/finding-fields.ts';
-import { decodeMap } from './lock-info.ts';
+import { decodeMap } from '../client/lock-info.ts';
 
 export type { FindingGroup };
 

@@ -1,5 +1,5 @@
 import { isHoldRecord } from '../base/minimum-hold.ts';
-import { decodeMap, type HolderInfo } from './lock-info.ts';
+import { decodeMap, type HolderInfo } from '../client/lock-info.ts';
 
 /** An event in the history of a lock. */
 export interface HistoryEvent

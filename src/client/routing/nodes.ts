@@ -1,20 +1,15 @@
-import { ChurnSet } from '../base/churn-map.ts';
+import { ChurnSet } from '../../base/churn-map.ts';
+import { addPrefix, removePrefix, type Words } from '../command-keys.ts';
+import { Connection, connectMsDefault, type Login } from '../connection/connection.ts';
+import type { Settings } from '../options/settings.ts';
+import { backoffMs } from '../timers.ts';
 import { Backlog } from './backlog.ts';
-import { addPrefix, removePrefix, type Words } from './command-keys.ts';
-import { Connection, connectMsDefault, type Login } from './connection.ts';
 import { isLate } from './failures.ts';
 import { Lane, type LaneHost, type LaneName } from './lane.ts';
 import { Link } from './link.ts';
 import { Order } from './order.ts';
-import {
-  type Answer,
-  PendingRequest,
-  type RequestHost,
-  type RequestOptions,
-} from './pending-request.ts';
 import { Pollers } from './pollers.ts';
-import type { Settings } from './settings.ts';
-import { backoffMs } from './timers.ts';
+import { type Answer, PendingRequest, type RequestHost, type RequestOptions } from './request.ts';
 import { type Node, Topology } from './topology.ts';
 
 /** A server that works replies within four seconds, even while it has no leader. */
@@ -39,7 +34,7 @@ const prepareMs = 100;
  * Sends commands to the leaders of their partitions, and to other nodes if those don't reply. Every
  * node can forward every command. Only this class sees the prefix of keys.
  *
- * Unless `isAtMostOnce` is set, a command may be sent several times. `pending-request.ts` has the
+ * Unless `isAtMostOnce` is set, a command may be sent several times. `request.ts` has the
  * life cycle of a request.
  */
 export class Nodes {

@@ -2,9 +2,9 @@ import { once } from 'node:events';
 import { readFileSync } from 'node:fs';
 import { type ConnectionOptions, createServer } from 'node:tls';
 import { afterAll, describe, expect, onTestFinished, test } from 'vitest';
-import { Connector } from '../../src/client/connector.ts';
-import { addressOf } from '../../src/server/listener.ts';
-import { TestAuthority } from '../harness/certificates.ts';
+import { Connector } from '../../../src/client/connection/connector.ts';
+import { addressOf } from '../../../src/server/listener.ts';
+import { TestAuthority } from '../../harness/certificates.ts';
 
 const authority = new TestAuthority();
 afterAll(() => authority.remove());

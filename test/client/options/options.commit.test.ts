@@ -3,15 +3,15 @@ import { type AddressInfo, connect, createServer, type Server, type Socket } fro
 import { join } from 'node:path';
 import { Cluster, Redis } from 'ioredis';
 import { afterAll, beforeAll, describe, expect, onTestFinished, test, vi } from 'vitest';
-import { clientOptions } from '../../src/cli/connection-options.ts';
-import { redisServerOf } from '../../src/cli/operate/redis-servers.ts';
-import { isRepeatable, keyPositionsOf, mayBlock } from '../../src/client/command-keys.ts';
-import { readSettings } from '../../src/client/settings.ts';
-import { FencepostClient as DeprecatedClient } from '../../src/deprecated.ts';
-import { FencepostClient } from '../../src/index.ts';
-import { allCommands } from '../../src/policies/hooks.ts';
-import { findFreePort } from '../harness/free-port.ts';
-import { type ServerProcess, startServer } from '../harness/server-process.ts';
+import { clientOptions } from '../../../src/cli/connection-options.ts';
+import { redisServerOf } from '../../../src/cli/operate/redis-servers.ts';
+import { isRepeatable, keyPositionsOf, mayBlock } from '../../../src/client/command-keys.ts';
+import { readSettings } from '../../../src/client/options/settings.ts';
+import { FencepostClient as DeprecatedClient } from '../../../src/deprecated.ts';
+import { FencepostClient } from '../../../src/index.ts';
+import { allCommands } from '../../../src/policies/hooks.ts';
+import { findFreePort } from '../../harness/free-port.ts';
+import { type ServerProcess, startServer } from '../../harness/server-process.ts';
 
 const host = '127.0.0.1';
 const password = 'p@ss,w/rd';

@@ -1,9 +1,9 @@
 import { formatDuration } from '../base/duration-text.ts';
 import { displayText } from '../base/lossless-text.ts';
 import { isMinimumHold } from '../base/minimum-hold.ts';
+import type { HolderInfo, LockInfo } from '../client/lock-info.ts';
+import { isInTransit } from '../client/owners.ts';
 import type { HolderFacts, LockFacts, RefusedClient } from './lock-details.ts';
-import type { HolderInfo, LockInfo } from './lock-info.ts';
-import { isInTransit } from './owners.ts';
 
 /* States the facts about a lock for people. The command line and the dashboard show these texts. */
 

@@ -1,5 +1,5 @@
-import { ChurnMap } from '../base/churn-map.ts';
-import type { PendingRequest } from './pending-request.ts';
+import { ChurnMap } from '../../base/churn-map.ts';
+import type { PendingRequest } from './request.ts';
 
 /** Successive requests for one name that use the same connection. */
 export interface Place {
