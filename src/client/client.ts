@@ -267,7 +267,10 @@ export class FencepostClient {
     const nodes = this.#databases.selected;
     return {
       acquire: (name, options, value) =>
-        this.#acquireOrThrow(nodes, readTerms(name, options, { clientName: this.#name, value })),
+        this.#acquireOrThrow(
+          nodes,
+          readTerms(name, options, { clientName: this.#name, election: { value } }),
+        ),
       get: (name) => this.#get(nodes, name),
       get isClosed() {
         return nodes.isClosed;

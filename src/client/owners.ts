@@ -9,9 +9,13 @@ export function generateOwner(clientName: string): string {
   return `${clientName}:${randomUUID()}`;
 }
 
-/** The closing parenthesis keeps a value from looking like another suffix. */
-export function ownerWithValue(owner: string, value: string | undefined): string {
-  return value === undefined ? owner : `${owner}:value(${value})`;
+/**
+ * The server recognizes both forms (`base/candidate.ts`). The closing parenthesis keeps a value
+ * from looking like another suffix.
+ */
+export function generateCandidateOwner(clientName: string, value: string | undefined): string {
+  if (value === undefined) return generateOwner(`${clientName}:election-candidate`);
+  return `${generateOwner(clientName)}:value(${value})`;
 }
 
 /** Returns the value that the leader of an election has published. */

@@ -12,7 +12,7 @@ import {
   readText,
   readWhole,
 } from './options/option-values.ts';
-import { generateOwner, isInTransit, ownerWithValue } from './owners.ts';
+import { generateCandidateOwner, generateOwner, isInTransit } from './owners.ts';
 
 export interface AcquireOptions {
   /**
@@ -69,7 +69,8 @@ interface OwnerParts {
   readonly clientName: string;
   /** Replaces the option `minHoldMs`, and is allowed with all others. */
   readonly holdMsMin?: number;
-  readonly value?: string | undefined;
+  /** Set for a candidate in an election. */
+  readonly election?: { readonly value: string | undefined };
 }
 
 const takeOverReaders = { ttlMs: readPositive, signal: readSignal, maxHoldMs: readMs };
@@ -97,10 +98,13 @@ export function readTerms(name: unknown, options: AcquireOptions, parts: OwnerPa
   if (minHoldMs > 0 && (isOwnerChosen || names.length > 1)) {
     throw badOption("minHoldMs can't be combined with owner or several names");
   }
-  const { clientName, holdMsMin = minHoldMs, value } = parts;
+  const { clientName, holdMsMin = minHoldMs, election } = parts;
   const owner =
     given.owner ??
-    ownerWithMinimumHold(ownerWithValue(generateOwner(clientName), value), holdMsMin);
+    ownerWithMinimumHold(
+      election ? generateCandidateOwner(clientName, election.value) : generateOwner(clientName),
+      holdMsMin,
+    );
   const mode = shared ? ['SHARED'] : limit === undefined ? [] : ['LIMIT', limit];
   const lease = { names, owner, isOwnerChosen, ttlMs, holdMsMin, mode, clientName };
   return { lease, waitMs, maxHoldMs, signal, previousOwner: undefined };
