@@ -76,7 +76,7 @@ export class LockCounts {
   };
   /** Requests that were refused at once, because the lock had an owner. */
   refusalCount = 0;
-  /** Requests that waited until their time was over. */
+  /** Waits whose time was over. The client's node counts those that the client ends itself. */
   timeoutCount = 0;
   /** How long the requests waited that were served in the end. */
   readonly waitMs = new Histogram(lockMsBounds);

@@ -60,6 +60,8 @@ export interface WaitOrder {
 
 interface AsyncWait extends WaitOrder {
   state: WaitState;
+  /** When it arrived, by the clock of `Turn`. */
+  readonly sinceMs: number;
   /** Whether it has no first run, because an earlier wait for its key is `trying`. */
   isBehind: boolean;
   /** Has the command's own reply. */
@@ -81,6 +83,9 @@ const ALREADY_WAITING = error('ERR this connection already waits for the lock wi
 
 /** The memory that a wait takes on this node, in addition to its arguments. */
 const waitBytes = 1_000;
+
+/** A client's timer starts before its wait arrives, so the wait can seem this much too short. */
+const earlyTimeout = { msMax: 250, fractionMax: 0.2 };
 
 /** The waits of one connection that don't block it (design/forwarding.md). */
 export class AsyncWaits {
@@ -126,6 +131,7 @@ export class AsyncWaits {
       work,
       queue,
       state: 'trying',
+      sinceMs: this.#options.turn.nowMs,
       isBehind: false,
       answer,
       request: new Request(work, command),
@@ -181,6 +187,9 @@ export class AsyncWaits {
       const wait = this.#find(owner, db, key);
       if (wait === undefined) continue;
       const hasJoined = wait.state !== 'trying';
+      if (isTimeout(wait, this.#options.turn.nowMs)) {
+        wait.queue.context.keyspace.history.counts.timeoutCount += 1;
+      }
       this.#cancel(wait);
       if (hasJoined) this.#withdraw(wait.request, this.#share);
     }
@@ -335,6 +344,18 @@ export class AsyncWaits {
     for (const key of call.keys) places?.delete(placeOf(work.db, key));
     if (places?.size === 0) this.#byOwner.delete(call.owner);
   }
+}
+
+/**
+ * Guesses whether a wait is being cancelled because its caller's time is over. A client with a
+ * timer of its own cancels just before this node would end the wait, so no leader counts it.
+ */
+function isTimeout({ state, request, call, sinceMs }: AsyncWait, nowMs: number): boolean {
+  if (state !== 'joining' && state !== 'queued') return false;
+  // This node has already asked the leader to end the wait, and the leader counts that.
+  if (request.wait.isEnding) return false;
+  const leftMs = sinceMs + call.waitMs - nowMs;
+  return leftMs <= Math.min(earlyTimeout.msMax, earlyTimeout.fractionMax * call.waitMs);
 }
 
 function nilOf({ name }: PartitionCommand): Reply {
