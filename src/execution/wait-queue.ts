@@ -1,4 +1,5 @@
 import type { ByteString } from '../base/byte-string.ts';
+import { isCandidate } from '../base/candidate.ts';
 import { ChurnMap } from '../base/churn-map.ts';
 import { FatalAssertionError } from '../base/errors.ts';
 import { limits } from '../base/limits.ts';
@@ -35,6 +36,7 @@ interface Place {
   readonly arrival: number;
   /** See `ownerOf` in `CommandInfo`. */
   readonly owner: ByteString | undefined;
+  readonly isStandby: boolean;
   /** Set if the request needs all of its keys at once. */
   party: Party | undefined;
 }
@@ -107,11 +109,12 @@ export class WaitQueue {
     return this.#byId.size;
   }
 
-  /** How long the oldest request has waited, in ms; 0 if there is none. */
+  /** How long the oldest request has waited, in ms; 0 if there is none. Omits standbys. */
   get longestMs(): number {
     const { nowMs } = this.#partition.keyspace;
     let sinceMs = nowMs;
-    for (const { request } of this.#byId.values()) {
+    for (const { request, isStandby } of this.#byId.values()) {
+      if (isStandby) continue;
       sinceMs = Math.min(sinceMs, request.ticket.sinceMs);
       if (this.#isSorted) break;
     }
@@ -158,7 +161,9 @@ export class WaitQueue {
     addTo(this.#nodes, request.nodeId, 1);
     this.#lastId += 1;
     const owner = command.wait?.ownerOf?.(work.args);
-    const place: Place = { request, queues, arrival: this.#lastId, owner, party: undefined };
+    const isStandby = isCandidate(owner);
+    const arrival = this.#lastId;
+    const place: Place = { request, queues, arrival, owner, isStandby, party: undefined };
     this.#byId.set(work.requestId, place);
     for (const queue of queues) {
       enter(queue, place);

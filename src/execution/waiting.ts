@@ -1,3 +1,4 @@
+import { isCandidate } from '../base/candidate.ts';
 import { assert } from '../base/errors.ts';
 import { limits } from '../base/limits.ts';
 import { Attempt } from '../commands/attempt.ts';
@@ -84,8 +85,9 @@ export class Waiting {
       request.withhold(this.#timeoutReplyOf(context, request));
       partition.withhold(request);
     }
-    // With keys, the client has disconnected.
-    if (request !== undefined && keys.length === 0) keyspace.history.counts.timeoutCount += 1;
+    // With keys, the client has disconnected or cancelled the wait; see `AsyncWaits.cancelFor`.
+    const isTimeout = request !== undefined && keys.length === 0;
+    if (isTimeout && !isStandby(request)) keyspace.history.counts.timeoutCount += 1;
     for (const key of keys) {
       const lease = keyspace.peek(db, key);
       const owner = lease && findOwnerOfRequest(lease, requestId);
@@ -197,10 +199,14 @@ export class Waiting {
       }
       runAgain(context, next);
       const { nowMs, history } = context.keyspace;
-      history.counts.waitMs.add(nowMs - next.ticket.sinceMs);
+      if (!isStandby(next)) history.counts.waitMs.add(nowMs - next.ticket.sinceMs);
     }
     return queue.isChecked(waiting);
   }
+}
+
+function isStandby({ command, work }: WaitingRequest): boolean {
+  return isCandidate(command.wait?.ownerOf?.(work.args));
 }
 
 function isWaiting(request: Request): request is WaitingRequest {

@@ -1,4 +1,5 @@
 import type { ByteString } from '../../base/byte-string.ts';
+import { isCandidate } from '../../base/candidate.ts';
 import { assertNever } from '../../base/errors.ts';
 import { limits } from '../../base/limits.ts';
 import { grantedAtMs, isAcquired, isForSession, isGrantTo } from '../../keyspace/grant.ts';
@@ -14,7 +15,15 @@ import type { Copies } from './copies.ts';
 import { type Habits, isRegular } from './habits.ts';
 import type { Lapse, Lapses } from './lapses.ts';
 import type { Note } from './note.ts';
-import { hasOwner, isCount, isDeadline, isKept, looksLikeData, ownersOf } from './owners.ts';
+import {
+  hasOwner,
+  isCount,
+  isDeadline,
+  isKept,
+  looksLikeData,
+  mayKeepForHold,
+  ownersOf,
+} from './owners.ts';
 import { looksRandom } from './random-owners.ts';
 import type { RecentRequests } from './recent-requests.ts';
 import { Reporter } from './reporter.ts';
@@ -359,15 +368,21 @@ export class Examination {
   /* Leases that the request has found in its way. */
 
   #examineRefusal(lease: Lease): void {
-    const { recent, stuck, refusals } = this.state;
+    const { recent, stuck } = this.state;
     const { nowMs } = this.keyspace;
     recent.noteRefusal(this.#work.caller, lease.key, nowMs);
-    refusals.add(this.keyspace, lease, this.sender);
+    this.#countRefusal(lease);
     stuck.noteWanted(lease, 'refusalCount', nowMs);
     if (this.state.copies.mayExist(lease)) this.#learnList(lease);
     if (lease.type !== 'string') return;
     if (lease.expiresAtMs === NEVER) this.#examineEndlessLease(lease);
     else this.#examineRetry(lease);
+  }
+
+  /** The standby of an election expects to find its lock taken, so it isn't blocked. */
+  #countRefusal(lease: Lease): void {
+    if (isCandidate(this.#calls[0]?.args[2])) return;
+    this.state.refusals.add(this.keyspace, lease, this.sender);
   }
 
   /** A database that a leftover copy occupies shows only in the refusals of its list. */
@@ -420,7 +435,7 @@ export class Examination {
       if (this.state.copies.mayExist(lease)) this.#learnList(lease);
       // A script that reads a cached value or a job's hash, as BullMQ's do, was refused nothing.
       const isLock = isAcquired(lease) || lease.type === 'holders' || lease.type === 'zset';
-      if (isLock) this.state.refusals.add(this.keyspace, lease, this.sender);
+      if (isLock) this.#countRefusal(lease);
     }
   }
 
@@ -550,7 +565,9 @@ export class Examination {
     this.#dryRunCount += 1;
     const leases = named.map(({ lease }) => lease);
     const intents = this.#runner.runDry(call, leases);
-    for (const [at, lapse] of named.entries()) this.#judgeIntent(lapse, intents[at] ?? 'nothing');
+    for (const [at, lapse] of named.entries()) {
+      this.#judgeIntent(call, lapse, intents[at] ?? 'nothing');
+    }
   }
 
   #findNamedLapses(call: Call): readonly Lapse[] {
@@ -579,7 +596,7 @@ export class Examination {
     return isSameClient(lapse.holder, this.sender) || owners.some(looksRandom);
   }
 
-  #judgeIntent(lapse: Lapse, intent: Intent): void {
+  #judgeIntent(call: Call, lapse: Lapse, intent: Intent): void {
     // The call only asks who holds the lock, as Symfony's `isAcquired` does.
     if (intent === 'nothing') return;
     // A thread of Redisson always has the same owner, and acquires the lock again with it.
@@ -592,6 +609,11 @@ export class Examination {
     if (intent === 'acquire') return this.#report.retried(lapse);
     // Several lapses of a key can have the same owner, but the request is lapsed only once.
     if (this.#report.hasJudged(lapse.lease.key)) return;
+    // A job has ended during its minimum hold, and its release was delayed until after the hold. A
+    // holder that is still working then will release with KUNLOCK, and is reported for that.
+    if (intent === 'extend' && lapse.ending === 'expired' && mayKeepForHold(call, lapse.lease)) {
+      return this.#report.excuseWait(lapse.lease);
+    }
     this.#report.lapsed(suspicionOfNamed(this, lapse), intent);
   }
 

@@ -1,8 +1,9 @@
+import { isCandidate } from '../../base/candidate.ts';
 import { limits } from '../../base/limits.ts';
-import type { KeyContext } from '../../commands/context.ts';
+import type { KeyContext, WaitingCommand } from '../../commands/context.ts';
 import type { Fields, LockActivity } from '../../commands/locks/lock-orders.ts';
 import { collectionOf } from '../../keyspace/collections/packed.ts';
-import { grantedAtMs, lastingIdOf } from '../../keyspace/grant.ts';
+import { grantedAtMs, isForSession, lastingIdOf } from '../../keyspace/grant.ts';
 import type { Hold } from '../../keyspace/hold.ts';
 import { heldSinceMs } from '../../keyspace/holders.ts';
 import { kindOf } from '../../keyspace/key-kind.ts';
@@ -81,12 +82,13 @@ export class LockDetails implements LockActivity {
       'extensions-known-ms': knownReply(knownSinceMs, grantedAtMs(hold), nowMs),
       'may-have-others': integer(Number(mayHaveOthers(lease))),
       ...(isList && { 'redlock-list': integer(1) }),
+      ...(isForSession(hold) && { session: integer(1) }),
     };
   }
 
   /** Returns the time since the first refusal or waiter, while clients are asking for the lock. */
   findBlockedMs(context: KeyContext, lease: Lease): number | undefined {
-    const [waiter] = context.waitersOf(lease.db, lease.key);
+    const waiter = findBlockedWaiter(context, lease);
     const refusals = this.#doctor.refusals.find(lease);
     const isPolled = refusals !== undefined && isStillWanted(refusals, context.keyspace.nowMs);
     if (waiter === undefined && !isPolled) return undefined;
@@ -112,6 +114,15 @@ export class LockDetails implements LockActivity {
     if (this.#doctor.copies.databasesOf(lease).length > 1) return true;
     return ownersOf(lease).some((owner) => isHeldByList(keyspace, lease, owner));
   }
+}
+
+/** Returns the first waiter that is no standby of an election. */
+function findBlockedWaiter(context: KeyContext, { db, key }: Lease): WaitingCommand | undefined {
+  for (const waiter of context.waitersOf(db, key)) {
+    if (!isCandidate(waiter.work.args[2])) return waiter;
+    context.meter.step(1);
+  }
+  return undefined;
 }
 
 /**

@@ -1,9 +1,10 @@
 import type { ByteString } from '../../base/byte-string.ts';
 import { limits } from '../../base/limits.ts';
-import { isMinimumHold } from '../../base/minimum-hold.ts';
+import { findMinimumHoldMs, isMinimumHold } from '../../base/minimum-hold.ts';
 import { collectionOf } from '../../keyspace/collections/packed.ts';
 import { grantedAtMs } from '../../keyspace/grant.ts';
 import { type Lease, NEVER } from '../../keyspace/lease.ts';
+import type { Call } from './call.ts';
 import { looksRandom, mayContainRandom } from './random-owners.ts';
 
 /** JSON, XML, and the objects that PHP, Python, Ruby and Java serialize, or gzip compresses. */
@@ -58,6 +59,15 @@ export function ownersOf(lease: Lease): readonly ByteString[] {
 export function isKept(lease: Lease): boolean {
   if (lease.type !== 'string' || lease.expiresAtMs === NEVER) return false;
   return isMinimumHold(lease.value, lease.expiresAtMs - grantedAtMs(lease));
+}
+
+/**
+ * Returns whether an extension may be a release. During a minimum hold, a client releases its lock
+ * with `KEXTEND key owner ms`, where `ms` is the rest of the hold.
+ */
+export function mayKeepForHold({ args }: Call, { value }: Lease): boolean {
+  const holdMs = findMinimumHoldMs(value);
+  return holdMs !== undefined && args[2] === value && Number(args[3]) <= holdMs;
 }
 
 /** Returns whether the owner is the value of the key, or a name in its collection. */
