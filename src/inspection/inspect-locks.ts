@@ -180,9 +180,15 @@ const TOO_MANY = {
   extensionText: 'Unknown.',
 };
 
+/** Fields that the leader adds with the value 1 if they apply. */
+interface HolderFlags {
+  readonly redlockList?: unknown;
+  readonly session?: unknown;
+}
+
 /** @param sighting the holder's item in the reply to KCLIENTS */
 function detailsOf(
-  { redlockList, ...holder }: HolderInfo & { readonly redlockList?: unknown },
+  { redlockList, session, ...holder }: HolderInfo & HolderFlags,
   sighting: unknown,
 ): HolderDetails {
   const { overHttp, silentNodes, ...seen } = Array.isArray(sighting) ? decodeMap(sighting) : {};
@@ -190,7 +196,9 @@ function detailsOf(
   // The age of a lease doesn't grow during a failover, so the close could seem to precede it.
   const closedMs =
     known.closedMs === null ? null : Math.min(known.closedMs, holder.heldMs ?? Infinity);
-  const facts = { ...known, closedMs, mayHaveOthers: Boolean(known.mayHaveOthers) };
+  // The node extends the lock of a session, even if its holder hangs.
+  const idleMs = session === 1 ? known.idleMs : idleMsOf(known);
+  const facts = { ...known, idleMs, closedMs, mayHaveOthers: Boolean(known.mayHaveOthers) };
   const silentIds = typeof silentNodes === 'string' ? (silentNodes.match(/\d+/g) ?? []) : undefined;
   // A list has a connection to each node. Only its name can show that all of them have closed.
   const mayUseOtherNodes = redlockList === 1 && (!facts.clientName || facts.sameNameCount > 0);
@@ -200,6 +208,12 @@ function detailsOf(
   const isDoubtful = (facts.mayHaveOthers || mayUseOtherNodes) && facts.connection === 'closed';
   const connection = isDoubtful ? 'unknown' : facts.connection;
   return { ...facts, connection, connectionText, extensionText: extensionTextOf(facts) };
+}
+
+/** A holder may extend its lease through another connection, as `FencepostClient` does. */
+function idleMsOf({ idleMs, extendedMs, extendedBy }: HolderFacts): number | null {
+  const hasExtended = extendedMs !== null && extendedBy === null;
+  return idleMs !== null && hasExtended ? Math.min(idleMs, extendedMs) : idleMs;
 }
 
 /** Returns a handler that falls back to an older command if the leader lacks an option. */

@@ -12,7 +12,7 @@ import type { FindingGroup } from './doctor-report.ts';
 export interface HolderFacts {
   /** The connection that acquired the lease. A view of `closed` must also show `sameNameCount`. */
   readonly connection: 'open' | 'closed' | 'unknown';
-  /** The time since an open connection's last request. */
+  /** The time since an open connection's last request, or since the holder's later extension. */
   readonly idleMs: number | null;
   /** The time since the connection closed, if a node remembers that. */
   readonly closedMs: number | null;

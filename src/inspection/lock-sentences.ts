@@ -36,7 +36,9 @@ function ownConnectionText(holder: HolderInfo & HolderFacts, doubts: Doubts): st
   const { connection, idleMs, closedMs } = holder;
   const { isOverHttp, silentIds } = doubts;
   if (connection === 'open') {
-    return `Its connection is open, and sent its last command ${ago(idleMs ?? 0)}.`;
+    // During a minimum hold, extensions leave the expiry as it is, so the server misses them.
+    if (isKept(holder)) return 'Its connection is open.';
+    return `Its connection is open, and it sent its last command ${ago(idleMs ?? 0)}.`;
   }
   if (!holder.clientAddress) return "Its connection is unknown, because the lease doesn't name it.";
   if (isOverHttp)
