@@ -15,6 +15,7 @@ const folders = [
   'docs/reference',
   'docs/use',
   'test',
+  'test/bench',
   'compat',
 ];
 const pages = new Map(

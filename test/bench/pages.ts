@@ -67,7 +67,12 @@ export async function writePages(files: readonly string[]): Promise<void> {
   await writeFile(join(repositoryFolder(), 'docs', 'benchmark.svg'), chart);
 }
 
-export const pages = ['README.md', 'docs/benchmark.md', 'docs/operate/sizing.md'];
+export const pages = [
+  'README.md',
+  'docs/benchmark.md',
+  'docs/operate/sizing.md',
+  'test/bench/README.md',
+];
 
 /** Keeps the machine and the options of the earlier run, which the later one only completes. */
 function combine(earlier: Saved, later: Saved): Saved {
@@ -112,26 +117,24 @@ function speedBlock(
   { rows }: TargetResults,
   { comparisons }: ZooKeeperResults,
 ): string {
-  const rates = (...both: readonly (readonly Sample[] | undefined)[]): string =>
-    both.includes(undefined)
-      ? missing
-      : both.map((samples) => medianText(samples, 'perSecond')).join(' vs. ');
-  const redis = [rows.release, rows.leader, rows.cluster].map((row) =>
-    rates(row?.Fencepost, row?.Redis),
-  );
-  const free = comparisons.filter(({ use }) => use !== 'busy');
-  const others = ['ZooKeeper', 'etcd'].map((name) => [
-    name,
-    ...free.map(({ servers }) =>
-      rates(servers[0]?.samples, servers.find((each) => each.name === name)?.samples),
-    ),
+  const servers = comparisons.find(
+    ({ nodeCount, use }) => nodeCount === 3 && use === 'leader',
+  )?.servers;
+  const samplesOf = (name: string) => servers?.find((each) => each.name === name)?.samples;
+  const compared = [
+    ['one Redis that syncs every write', rows.release?.Fencepost, rows.release?.Redis],
+    ['Redlock on three such servers', rows.leader?.Fencepost, rows.leader?.Redis],
+    ['three ZooKeeper nodes', servers?.[0]?.samples, samplesOf('ZooKeeper')],
+    ['three etcd nodes', servers?.[0]?.samples, samplesOf('etcd')],
+  ] as const;
+  const lines = compared.map(([label, ...both]) => [
+    label,
+    ...both.map((samples) => medianText(samples, 'perSecond')),
   ]);
-  const layouts = ['one node', 'three nodes, clients on the leader', 'clients on all three'];
   const machine = `${cores} shared cores with Node.js ${Number.parseInt(node.slice(1), 10)}`;
-  const lines = [['Redis that syncs every write; Redlock on three', ...redis], ...others];
   return (
     `Locks that 50 clients acquire and release per second, on ${machine}:\n\n` +
-    markdown([['Fencepost vs.', ...layouts], ...lines])
+    markdown([['compared with', 'Fencepost', 'the other'], ...lines])
   );
 }
 

@@ -55,23 +55,28 @@ const titles: Readonly<Record<CommandGroup, string>> = {
 /** These differ from Redis 7.0 in their options or effect. */
 const differing = new Set(['publish', 'set', 'spublish', 'type', 'wait']);
 
-/** Returns the sections for `docs/reference/commands.md`, one per command group. */
+/**
+ * Returns the sections for `docs/reference/commands.md`: the locks, the commands that work as in
+ * Redis, and the others.
+ */
 export function commandTables(commands: readonly Command[]): string {
-  return Object.entries(titles)
-    .flatMap(([group, title]) => {
-      const members = commands.filter((command) => command.group === group);
-      if (members.length === 0) return [];
-      const names = members.filter(isAsInRedis).map(({ name }) => `\`${name.toUpperCase()}\``);
-      const rows = members.filter((command) => !isAsInRedis(command)).map(commandRow);
-      return [
-        `## ${title}\n`,
-        ...(names.length === 0
-          ? []
-          : [`These commands work as in Redis 7.0: ${names.join(', ')}.\n`]),
-        ...(rows.length === 0 ? [] : [list(rows)]),
-      ];
-    })
-    .join('\n');
+  const groups = Object.entries(titles).map(([group, title]) => ({
+    title,
+    members: commands.filter((command) => command.group === group),
+  }));
+  const plain = groups.flatMap(({ title, members }) => {
+    const names = members.filter(isAsInRedis).map(({ name }) => `\`${name.toUpperCase()}\``);
+    return names.length === 0 ? [] : [`- **${title}:** ${names.join(', ')}\n`];
+  });
+  const own = groups.flatMap(({ members }) => members).filter((each) => !isAsInRedis(each));
+  return [
+    `## ${titles.lease}\n`,
+    list(own.filter(({ group }) => group === 'lease').map(commandRow)),
+    '## Commands that work as in Redis 7.0\n',
+    plain.join(''),
+    '## Other commands\n',
+    list(own.filter(({ group }) => group !== 'lease').map(commandRow)),
+  ].join('\n');
 }
 
 /** Returns whether the documentation of Redis 7.0 describes the command well enough. */
@@ -86,8 +91,7 @@ function commandRow(command: Command): readonly string[] {
   const names = subcommands.map((each) => each.name.slice(name.length + 1).toUpperCase());
   const listed = group === 'cluster' ? [] : names.filter((each) => each !== 'HELP');
   const more = listed.map((each) => `\`${each}\``).join(', ');
-  const lead = listed.length === 1 ? 'Its only subcommand is' : 'Its subcommands are';
-  return [syntax, summary, more === '' ? '' : `${lead} ${more}.`];
+  return [syntax, summary, more === '' ? '' : `Subcommands: ${more}.`];
 }
 
 function syntaxOf(argument: ArgumentDoc): string {
@@ -114,8 +118,9 @@ export function limitTables(): string {
     .join('\n');
 }
 
-const refused = 'The client gets an error.';
-const undone = 'The server rolls back the request and returns an error.';
+/** The page says once that the client gets an error. */
+const refused = '';
+const undone = 'The request is rolled back.';
 const closed = 'The server closes the connection.';
 const paused = 'The node stops reading from a connection until it has answered earlier commands.';
 const notUnique =
@@ -133,7 +138,7 @@ const limitRows: Readonly<Record<string, readonly (readonly string[])[]>> = {
       refused,
     ],
     [
-      'The number of long keys from an earlier release that one connection can watch',
+      'Long keys from an earlier release that one connection can watch',
       count(limits.watchedLongKeyCountMax),
       refused,
     ],
@@ -164,9 +169,9 @@ const limitRows: Readonly<Record<string, readonly (readonly string[])[]>> = {
     [
       'The size of a request that a node has to forward to the leader',
       bytes(limits.forwardedBytesMax),
-      'The client gets an error and has to send the request directly to the leader.',
+      'The client must send the request directly to the leader.',
     ],
-    ['The number of databases for `SELECT`', count(limits.databaseCount), refused],
+    ['Databases for `SELECT`', count(limits.databaseCount), refused],
   ],
   'Commands, transactions and scripts': [
     [
@@ -177,7 +182,7 @@ const limitRows: Readonly<Record<string, readonly (readonly string[])[]>> = {
     ],
     ['The size of a reply', bytes(limits.replyBytesMax), undone],
     [
-      'The number of commands in a transaction',
+      'Commands in a transaction',
       `${count(limits.transactionCommandCountMax)} commands, with a total of ` +
         `${bytes(limits.transactionBytesMax)}`,
       undone,
@@ -202,7 +207,7 @@ const limitRows: Readonly<Record<string, readonly (readonly string[])[]>> = {
       'The server drops all other cached scripts, as if you had run `SCRIPT FLUSH`.',
     ],
     [
-      'The number of keys that one `SCAN` call examines',
+      'Keys that one `SCAN` call examines',
       count(limits.scanCountMax),
       'The reply has fewer keys than `COUNT` asks for, and you use the cursor to fetch the rest.',
     ],
@@ -215,7 +220,7 @@ const limitRows: Readonly<Record<string, readonly (readonly string[])[]>> = {
   ],
   Connections: [
     [
-      'The number of connections per node',
+      'Connections per node',
       `${count(limits.sessionCountMax)} (\`--maxclients\`) if the [open file ` +
         'limit](../operate/sizing.md#open-files) allows, plus ' +
         `${count(limits.operatorSessionCountMax)} from the node's own machine`,
@@ -232,9 +237,9 @@ const limitRows: Readonly<Record<string, readonly (readonly string[])[]>> = {
       'The server closes the connections that use the most memory.',
     ],
     ['The length of a connection name', bytes(limits.clientNameBytesMax), refused],
-    ['The number of keys that a connection can watch', count(limits.watchedKeyCountMax), refused],
+    ['Keys that a connection can watch', count(limits.watchedKeyCountMax), refused],
     [
-      'The number of subscriptions per connection',
+      'Subscriptions per connection',
       `${count(limits.subscriptionCountMax)} names, with a total of ` +
         `${bytes(limits.subscriptionBytesMax)}`,
       refused,
@@ -245,30 +250,25 @@ const limitRows: Readonly<Record<string, readonly (readonly string[])[]>> = {
       'The node drops new messages and disconnects the subscribers that would have received them.',
     ],
     [
-      'The number of clients waiting on a lock or a list',
+      'Clients waiting on a lock or a list',
       `${count(limits.waitingPerKeyMax)} per key, and ${count(limits.waitingCountMax)} ` +
         'per partition and per node',
       refused,
     ],
     ['The total size of the blocked commands on a node', bytes(limits.waitingBytesMax), refused],
     [
-      'The number of random elements that a command such as `HRANDFIELD` returns for a ' +
-        'negative count',
+      'Random elements that a command such as `HRANDFIELD` returns for a ' + 'negative count',
       count(limits.elementCountMax),
       refused,
     ],
     [
-      "The number of waits with `ASYNC`, including those whose results `KPOLL` hasn't returned yet",
+      "Waits with `ASYNC`, including those whose results `KPOLL` hasn't returned yet",
       `${count(limits.asyncWaitCountMax)} per connection`,
       'The client gets an error if the lock is taken.',
     ],
+    ['Keys that a command such as `BLPOP` can wait on', count(limits.waitedKeyCountMax), refused],
     [
-      'The number of keys that a command such as `BLPOP` can wait on',
-      count(limits.waitedKeyCountMax),
-      refused,
-    ],
-    [
-      'The number of locks held with `SESSION`',
+      'Locks held with `SESSION`',
       `${count(limits.sessionLocksPerConnectionMax)} per connection, and ` +
         `${count(limits.sessionLockCountMax)} per node`,
       refused,
@@ -286,16 +286,16 @@ const limitRows: Readonly<Record<string, readonly (readonly string[])[]>> = {
       refused,
     ],
     [
-      'The number of clients that can share one lock',
+      'Clients that can share one lock',
       count(limits.holderCountMax),
       'The next client gets nil, as it would for any lock that is taken.',
     ],
     [
-      'The number of holders that `KLOCKS` and `KLOCK … GET` list for one lock',
+      'Holders that `KLOCKS` and `KLOCK … GET` list for one lock',
       count(limits.listedHolderCountMax),
       'The `holder-count` field gives the total, and `KGET` lists all holders.',
     ],
-    ['The number of locks in one `KMLOCK` call', count(limits.lockGroupCountMax), refused],
+    ['Locks in one `KMLOCK` call', count(limits.lockGroupCountMax), refused],
     [
       "The length of a [Redlock library](../use/redlock.md)'s owner value (on the client " +
         'port, it must not be a number)',
@@ -313,18 +313,18 @@ const limitRows: Readonly<Record<string, readonly (readonly string[])[]>> = {
       notUnique,
     ],
     [
-      'The number of events that `KHISTORY` remembers',
+      'Events that `KHISTORY` remembers',
       `${count(limits.lockEventCountMax)} per lock, and ` +
         `${bytes(limits.lockHistoryBytesMax)} for all locks on a node`,
       'The node forgets the oldest events.',
     ],
     [
-      'The number of groups of findings that the doctor remembers',
+      'Groups of findings that the doctor remembers',
       count(limits.findingGroupCountMax),
       'The doctor forgets the least serious groups, starting with the oldest.',
     ],
     [
-      'The number of expired leases that the doctor and the guard remember',
+      'Expired leases that the doctor and the guard remember',
       `${count(limits.lapsesPerKeyMax)} per lock, and ${bytes(limits.lapseBytesMax)} per node`,
       forgotten,
     ],
@@ -335,18 +335,18 @@ const limitRows: Readonly<Record<string, readonly (readonly string[])[]>> = {
       forgotten,
     ],
     [
-      'The number of stuck locks that the doctor tracks',
+      'Stuck locks that the doctor tracks',
       `${count(limits.stuckLockCountMax)} per node, at most half of them with the same key ` +
         'pattern',
       "The doctor doesn't report any more stuck locks until it has room to track them.",
     ],
     [
-      'The number of users',
+      'Users',
       count(limits.userCountMax),
       '`ACL SETUSER` creates no further user. A users file may have more.',
     ],
     ["The size of a user's rules", bytes(limits.userBytesMax), refused],
-    ['The number of clients running `MONITOR`', count(limits.monitorCountMax), refused],
+    ['Clients running `MONITOR`', count(limits.monitorCountMax), refused],
     [
       'The length of a command in the output of `MONITOR`',
       bytes(limits.monitorLineBytesMax),
@@ -355,25 +355,21 @@ const limitRows: Readonly<Record<string, readonly (readonly string[])[]>> = {
   ],
   HTTP: [
     [
-      'The number of HTTP connections per node',
+      'HTTP connections per node',
       count(limits.httpConnectionCountMax),
       "The server closes the oldest connection that is idle or hasn't logged in.",
     ],
     [
-      'The number of requests waiting for a lock',
+      'Requests waiting for a lock',
       count(limits.httpWaiterCountMax),
       'New requests get status 503 if the lock they ask for is taken.',
     ],
     [
-      'The number of other requests in progress',
+      'Other requests in progress',
       count(limits.httpRequestCountMax),
       'New requests get status 503.',
     ],
-    [
-      'The number of event stream clients',
-      count(limits.httpEventStreamCountMax),
-      'New clients get status 503.',
-    ],
+    ['Event stream clients', count(limits.httpEventStreamCountMax), 'New clients get status 503.'],
     [
       'How long an event stream client can go without reading',
       `${limits.httpEventTimeoutMs / 1000} s`,
@@ -398,31 +394,30 @@ const limitRows: Readonly<Record<string, readonly (readonly string[])[]>> = {
         `bytes that last up to ${limits.lockMsMax / 3_600_000} hour.`,
     ],
     [
-      'The number of `KFENCE` resources (each uses about 300 bytes until the next `FLUSHALL` ' +
-        'or `FLUSHDB`)',
+      '`KFENCE` resources (each uses about 300 bytes until the next `FLUSHALL` ' + 'or `FLUSHDB`)',
       '`--maxmemory`',
       'The client gets `OOM`.',
     ],
-    ['The number of nodes in a cluster', count(limits.peerCountMax), 'Adding another node fails.'],
-    ['The number of partitions in a cluster', '256 (`--partitions`)', "The server doesn't start."],
+    ['Nodes in a cluster', count(limits.peerCountMax), 'Adding another node fails.'],
+    ['Partitions in a cluster', '256 (`--partitions`)', "The server doesn't start."],
     [
       'How long a command waits for a leader',
       `${limits.leaderWaitMs / 1000} s`,
       'The client gets `CLUSTERDOWN`, or `UNCERTAIN` if the command may have run.',
     ],
     [
-      'The number of unanswered commands on one connection',
+      'Unanswered commands on one connection',
       `${count(limits.shareCountMax)} commands, with ${bytes(limits.shareBytesMax)} of ` +
         `arguments and ${bytes(limits.shareBytesMax)} of replies`,
       paused,
     ],
     [
-      "The number of unanswered commands across all of a node's pipelining connections",
+      "Unanswered commands across all of a node's pipelining connections",
       `${count(limits.sharedRequestCount)} commands and ${bytes(limits.sharedBytes)}, ` +
         'divided among these connections',
       paused,
     ],
-    ['The number of slow commands queued on a leader', count(limits.slowRequestCountMax), refused],
+    ['Slow commands queued on a leader', count(limits.slowRequestCountMax), refused],
   ],
 };
 

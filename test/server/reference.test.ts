@@ -7,7 +7,7 @@ import { chosenSettings } from '../../src/config/config-table.ts';
 import { allCommands } from '../../src/policies/hooks.ts';
 import { refusalReasons } from '../../src/resp/reply.ts';
 import { metrics } from '../../src/telemetry/metrics.ts';
-import { alertSections, commandSections, connectionOptionTable } from './reference-pages.ts';
+import { alertTable, commandTable, connectionOptionTable } from './reference-pages.ts';
 import {
   commandTables,
   errorTable,
@@ -32,8 +32,8 @@ test.for([
   ['limits', 'src/base/limits.ts', limitTables()],
   ['metrics', 'src/telemetry/metrics.ts', metricsTable(metrics)],
   ['command-line', 'src/cli/connection-options.ts', connectionOptionTable(shared)],
-  ['command-line', 'src/cli/main.ts', commandSections(program, { shared, settings })],
-  ['alerts', 'deploy/monitoring/alerts.yaml', alertSections(alerts)],
+  ['command-line', 'src/cli/main.ts', commandTable(program, { shared, settings })],
+  ['alerts', 'deploy/monitoring/alerts.yaml', alertTable(alerts)],
 ] as const)('docs/reference/%s.md is up to date with %s', ([name, source, tables]) => {
   const page = new URL(`docs/reference/${name}.md`, root);
   const text = readFileSync(page, 'utf8');
@@ -51,7 +51,7 @@ test.for([
 });
 
 test('an alert without a description is detected', () => {
-  expect(() => alertSections(alerts.replace('description:', 'note:'))).toThrow('no description');
+  expect(() => alertTable(alerts.replace('description:', 'note:'))).toThrow('no description');
 });
 
 test('docs/reference/errors.md explains every reason for a refusal', () => {
@@ -60,11 +60,14 @@ test('docs/reference/errors.md explains every reason for a refusal', () => {
   expect(refusalReasons.filter((reason) => !section.includes(`**\`${reason}\`**`))).toEqual([]);
 });
 
-test('docs/reference/errors.md explains every code that an error reply can start with', () => {
-  const page = readFileSync(new URL('docs/reference/errors.md', root), 'utf8');
-  const [, section = ''] = page.split(/^## Error replies$/m);
+test('docs/operate/troubleshoot.md explains every code that an error reply can start with', () => {
+  const page = readFileSync(new URL('docs/operate/troubleshoot.md', root), 'utf8');
+  const [, section = ''] = page.split(/^## Other error replies$/m);
   const [replies = ''] = section.split(/^## /m);
-  const explained = [...replies.matchAll(/^- \*\*`([A-Z]+)`/gm)].map(([, code]) => code);
+  const explained = [
+    ...page.matchAll(/^## Commands return ([A-Z]+)$/gm),
+    ...replies.matchAll(/\*\*`([A-Z]+)`\*\*/g),
+  ].map(([, code]) => code);
   const paths = readdirSync(new URL('src', root), { recursive: true, encoding: 'utf8' });
   const codes = paths
     .filter((path) => path.endsWith('.ts'))

@@ -157,7 +157,7 @@ test.skipIf(!isLinux || lacksRelease('19817d46'))(
 
     site.writeArchive(repositoryFolder());
     const step = (name: number | string) => site.paste(blocksOf(name, 'upgrade').join(''));
-    await site.paste(blockWith('ACL LIST', '../reference/old-upgrades'));
+    await site.paste(blockWith('ACL LIST', '../../CHANGELOG'));
     for (const name of [1, 2]) await step(name);
     await expectRefusal(site, () => step(3), 'cluster-secret differs');
     site.write('fencepost/cluster-secret', `${secret}\n`);
