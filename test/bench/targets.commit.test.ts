@@ -77,7 +77,7 @@ describe('a report', () => {
     options: { rounds: 3, seconds: 1, warmupCount: 1 },
     targets: { rows: { leader: { Fencepost: samples(7), Redis: samples(9) } } },
     client: { heldLocks: 1, rows: { cluster: { samples: samples(3), controls: samples(2) } } },
-    zookeeper: { versions: '', comparisons: [{ nodeCount: 1, use: 'leader', servers }] },
+    zookeeper: { versions: '', comparisons: [{ nodeCount: 3, use: 'leader', servers }] },
     failover: [{ contender: 'Fencepost', fault: 'kill', samples: [] }],
   };
 
@@ -93,11 +93,12 @@ describe('a report', () => {
     expect(client).toContain('| 3/s | 2/s | 1.50 (1.50 to 1.50) |');
   });
 
-  test('gives the README both rates, and marks the rows that are missing', () => {
+  test('gives the README one rate in each cell, and marks the rows that are missing', () => {
     const { speed } = blocksOf(saved);
     expect(speed).toContain('on 8 shared cores with Node.js 24:');
-    expect(speed).toContain('| not measured | 7 vs. 9 | not measured |');
-    expect(speed).toContain('| ZooKeeper | 40 vs. 20 |');
+    expect(speed).toContain('| Redlock on three such servers | 7 | 9 |');
+    expect(speed).toContain('| three ZooKeeper nodes | 40 | 20 |');
+    expect(speed).toContain('| three etcd nodes | 40 | not measured |');
   });
 });
 
