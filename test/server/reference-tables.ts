@@ -54,6 +54,8 @@ const titles: Readonly<Record<CommandGroup, string>> = {
 
 /** These differ from Redis 7.0 in their options or effect. */
 const differing = new Set(['publish', 'set', 'spublish', 'type', 'wait']);
+/** Most commands for the server differ from those of Redis, but these don't. */
+const plainServerCommands = new Set(['dbsize', 'flushall', 'flushdb', 'time']);
 
 /**
  * Returns the sections for `docs/reference/commands.md`: the locks, the commands that work as in
@@ -81,6 +83,7 @@ export function commandTables(commands: readonly Command[]): string {
 
 /** Returns whether the documentation of Redis 7.0 describes the command well enough. */
 function isAsInRedis({ name, group, since, subcommands = [] }: Command): boolean {
+  if (plainServerCommands.has(name)) return true;
   if (group === 'server' || group === 'cluster' || subcommands.length > 0) return false;
   return /^([1-6]\.|7\.0\.)/.test(since) && !differing.has(name);
 }
