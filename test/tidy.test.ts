@@ -56,6 +56,18 @@ const checkedRules: readonly CheckedRule[] = [
     ],
   },
   {
+    sentence: 'the client takes its time, timers and random numbers from its runtime',
+    rule: layerRules.clientUsesItsRuntime,
+    flagged: [
+      ['src/client/lock.ts', 'const nowMs = performance.now();'],
+      ['src/client/routing/lane.ts', 'setTimeout(f, Math.random());'],
+    ],
+    passed: [
+      ['src/client/lock.ts', 'await Promise.all([runtime.after(1, f)]);'],
+      ['src/client/runtime.ts', 'const nowMs = performance.now();'],
+    ],
+  },
+  {
     sentence: 'only the command table loads the families of commands',
     rule: layerRules.onlyTheTableLoadsFamilies,
     flagged: [

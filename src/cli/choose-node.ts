@@ -3,7 +3,8 @@ import { Connection, type Login } from '../client/connection/connection.ts';
 import { ReplyError } from '../client/errors.ts';
 import { isTemporary } from '../client/routing/failures.ts';
 import { patienceMsMax } from '../client/routing/lane.ts';
-import { pause, timerMsMax } from '../client/timers.ts';
+import { timerMsMax } from '../client/runtime.ts';
+import { pause } from '../client/timers.ts';
 
 /*
  * A command uses the first listed node that replies. An open connection proves nothing, because the

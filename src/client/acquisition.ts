@@ -7,7 +7,8 @@ import { type Link, queueMsMax } from './routing/link.ts';
 import type { Nodes } from './routing/nodes.ts';
 import type { Answer, PendingRequest, QueueWish } from './routing/request.ts';
 import type { Node } from './routing/topology.ts';
-import { randomPauseMs, timerMsMax } from './timers.ts';
+import { runtime } from './runtime.ts';
+import { randomPauseMs } from './timers.ts';
 
 /** The lock has other holders. */
 export interface Refusal {
@@ -57,7 +58,7 @@ export class Acquisition {
     this.#nodes = nodes;
     this.#lease = lease;
     this.#options = options;
-    this.#endMs = performance.now() + (options.waitMs > 0 ? options.waitMs : nodes.replyMsMax);
+    this.#endMs = runtime.nowMs() + (options.waitMs > 0 ? options.waitMs : nodes.replyMsMax);
   }
 
   /** @throws the reason of `cancel`, or the errors of `Nodes.request` if no node ever replied */
@@ -90,10 +91,13 @@ export class Acquisition {
 
   async #repeat(): Promise<Confirmation | Refusal> {
     const { names, ttlMs } = this.#lease.options;
-    let limitMs = Math.max(this.#leftMs(), Math.min(firstReplyMsMin, this.#nodes.replyMsMax));
-    for (let mayWait = this.#options.waitMs > 0; ; limitMs = this.#leftMs()) {
+    const replyMsMin = Math.min(firstReplyMsMin, this.#nodes.replyMsMax);
+    let mayWait = this.#options.waitMs > 0;
+    for (let limitMsMin = replyMsMin; ; ) {
       this.throwIfCancelled();
-      if (this.#isRefused && limitMs <= 0) return { kind: 'refusal', holder: undefined };
+      const limitMs = Math.max(this.#leftMs(), limitMsMin);
+      limitMsMin = 0;
+      if (this.#isRefused && limitMs === 0) return { kind: 'refusal', holder: undefined };
       const wait: QueueWish | undefined = mayWait ? this.#wish() : undefined;
       let answer: Answer;
       try {
@@ -109,7 +113,7 @@ export class Acquisition {
       const token = findToken(reply);
       if (token !== undefined) {
         const grant = { kind: 'grant', token, sentAtMs, node: link.lane.node } as const;
-        const isStale = wasQueued && performance.now() - sentAtMs > ttlMs * freshFraction;
+        const isStale = wasQueued && runtime.nowMs() - sentAtMs > ttlMs * freshFraction;
         if (!isStale && this.#lease.trustedMs(grant) > 0) return grant;
         mayWait = false;
         continue;
@@ -119,9 +123,12 @@ export class Acquisition {
         return { kind: 'refusal', holder: lockInfoOf(reply, names[0]) ?? undefined };
       }
       this.#noteRefusal();
+      if (this.#leftMs() <= 0) continue;
       if (link.knowsAsync === false) await this.#block(link);
       else await this.#awaitTurn();
-      mayWait = true;
+      // The lock may have become free meanwhile, so the caller asks even if its time is over.
+      mayWait = this.#leftMs() > 0;
+      limitMsMin = replyMsMin;
     }
   }
 
@@ -159,7 +166,8 @@ export class Acquisition {
 
   #noteRefusal(): void {
     const { names, owner } = this.#lease.options;
-    if (!this.#isRefused && this.#leftMs() > 0) publish('wait', { name: names[0], owner });
+    const beginsWait = !this.#isRefused && this.#leftMs() > 0;
+    if (beginsWait) publish('wait', { name: names[0], owner }, this.#lease.context);
     this.#isRefused = true;
   }
 
@@ -180,7 +188,7 @@ export class Acquisition {
       const end = (pauseMs: number): void => {
         if (this.#blocked !== blocked) return;
         this.#blocked = undefined;
-        setTimeout(() => this.#wake?.(), pauseMs).unref();
+        runtime.after(pauseMs, () => this.#wake?.()).unref();
       };
       this.#nodes.request(words, { ...options, lane: 'blocking', trace: this.#lease.trace }).then(
         () => end(0),
@@ -194,24 +202,25 @@ export class Acquisition {
   async #awaitTurn(): Promise<void> {
     const { pollers } = this.#nodes;
     const wake = (): void => this.#wake?.();
-    pollers.add(wake);
+    const [name] = this.#lease.options.names;
+    pollers.add(name, wake);
     await this.#sleep(Number.POSITIVE_INFINITY);
-    pollers.delete(wake);
+    pollers.delete(name, wake);
   }
 
   #sleep(ms: number): Promise<void> {
     return new Promise((resolve) => {
       if (this.#cancellation !== undefined) return resolve();
-      const timer = setTimeout(resolve, Math.min(ms, Math.max(0, this.#leftMs()) + 1, timerMsMax));
+      const timer = runtime.after(Math.min(ms, Math.max(0, this.#leftMs()) + 1), resolve);
       this.#wake = () => {
-        clearTimeout(timer);
+        timer.cancel();
         resolve();
       };
     });
   }
 
   #leftMs(): number {
-    return this.#endMs - performance.now();
+    return this.#endMs - runtime.nowMs();
   }
 }
 

@@ -33,6 +33,7 @@ import { type ClientOptions, readSettings } from './options/settings.ts';
 import { findValue } from './owners.ts';
 import { closedError, type Nodes } from './routing/nodes.ts';
 import { Trace } from './routing/request.ts';
+import { runtime } from './runtime.ts';
 import {
   type AcquireOptions,
   type Handover,
@@ -256,7 +257,7 @@ export class FencepostClient {
    * to a second to release what the server has granted to them.
    */
   async close(): Promise<void> {
-    const [sinceMs, reason] = [performance.now(), closedError()];
+    const [sinceMs, reason] = [runtime.nowMs(), closedError()];
     for (const lock of this.#locks) lock.lose('closed');
     for (const acquisition of this.#acquisitions) acquisition.cancel(reason);
     await this.#databases.close(sinceMs);
@@ -313,7 +314,7 @@ export class FencepostClient {
 
   async #acquire(nodes: Nodes, terms: Terms, wantsHolder: boolean): Promise<Lock | Refusal> {
     this.#checkDatabase?.();
-    const startMs = performance.now();
+    const startMs = runtime.nowMs();
     const { waitMs, signal, maxHoldMs, previousOwner } = terms;
     if (signal?.aborted) throw signal.reason;
     const lease = new Lease(nodes, terms.lease);
@@ -334,7 +335,7 @@ export class FencepostClient {
     const lock = new Lock({ lease, grant, maxHoldMs, onEnd: this.#forgetLock });
     this.#locks.add(lock);
     const { name, owner, token } = lock;
-    publish('acquire', { name, owner, token, durationMs: performance.now() - startMs });
+    publish('acquire', { name, owner, token, durationMs: runtime.nowMs() - startMs });
     return lock;
   }
 }

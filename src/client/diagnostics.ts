@@ -1,3 +1,4 @@
+import type { AsyncResource } from 'node:async_hooks';
 import { channel } from 'node:diagnostics_channel';
 import type { LossReason } from './errors.ts';
 
@@ -22,6 +23,12 @@ const channels = {
   release: channel('fencepost:release'),
 };
 
-export function publish(kind: keyof typeof channels, event: LockEvent): void {
-  channels[kind].publish(event);
+export type LockEventKind = keyof typeof channels;
+
+/** @param context that of the caller, if a reply, a timer or another caller causes the event */
+export function publish(kind: LockEventKind, event: LockEvent, context?: AsyncResource): void {
+  const channel = channels[kind];
+  if (!channel.hasSubscribers) return;
+  if (context === undefined) channel.publish(event);
+  else context.runInAsyncScope(() => channel.publish(event));
 }

@@ -1,4 +1,5 @@
 import type { AcquireOptions, FencepostClient } from './client.ts';
+import { LockLostError } from './errors.ts';
 import type { Lock } from './lock.ts';
 import type { LockInfo } from './lock-info.ts';
 import {
@@ -15,7 +16,7 @@ export interface ElectionOptions {
   /**
    * Called when this client becomes the leader. Stop leading as soon as `lock.signal` aborts. The
    * client remains the leader when the callback returns. If it throws, the client resigns, and
-   * `elect` rejects.
+   * `elect` rejects. After `lock.release()` or a handover, the client is a candidate again.
    */
   readonly onElected: (lock: Lock) => unknown;
   /** Called with a `LockLostError` when this client is no longer the leader. */
@@ -61,7 +62,10 @@ export async function elect(
     if (lock === undefined) return;
     const resign = () => lock.lose('closed', signal?.reason);
     const stopListening = onAbort(signal, resign);
-    const lost = new Promise((resolve) => lock.signal.addEventListener('abort', resolve));
+    // The signal stays quiet if the leader releases its lock, or hands it over.
+    const lost = lock
+      .untilEnded()
+      .then(() => lock.signal.reason ?? new LockLostError(name, 'closed'));
     if (signal?.aborted) resign();
     const lead = async () => {
       try {
@@ -74,7 +78,7 @@ export async function elect(
       }
     };
     const results = await stayAlive(() =>
-      Promise.allSettled([lead(), lost.then(() => onLost?.(lock.signal.reason))]),
+      Promise.allSettled([lead(), lost.then((reason) => onLost?.(reason))]),
     );
     stopListening();
     await lock[Symbol.asyncDispose]();

@@ -1,3 +1,4 @@
+import { AsyncResource } from 'node:async_hooks';
 import type { Words } from './command-keys.ts';
 import { ReplyError } from './errors.ts';
 import { lockInfoOf } from './lock-info.ts';
@@ -9,6 +10,7 @@ import { type LaneName, patienceMsMax } from './routing/lane.ts';
 import { closedError, type Nodes, replyMsDefault } from './routing/nodes.ts';
 import { type RequestOptions, Trace } from './routing/request.ts';
 import type { Node } from './routing/topology.ts';
+import { runtime } from './runtime.ts';
 import { pause } from './timers.ts';
 
 export interface LeaseOptions {
@@ -29,7 +31,7 @@ export interface LeaseOptions {
 export interface Confirmation {
   readonly kind: 'grant';
   readonly token: number;
-  /** `performance.now()` just before the command was sent. */
+  /** The time just before the command was sent. */
   readonly sentAtMs: number;
   /** The node that has granted the lease. */
   readonly node?: Node;
@@ -42,17 +44,24 @@ type TimeLimit = Pick<RequestOptions, 'limitMs' | 'sinceMs' | 'isBackground'>;
  */
 const trustedFraction = 0.9;
 
+/** A lease with less time left may expire before its release arrives, so it is left to expire. */
+const releaseMsMin = 500;
+
 /** One lease, which may span several locks, and the commands to extend and release it. */
 export class Lease implements Leftover {
   readonly options: LeaseOptions;
   readonly trace = new Trace();
+  /** The `AsyncLocalStorage` context of the caller that acquires the lease. */
+  readonly context = new AsyncResource('FencepostLease');
   readonly #nodes: Nodes;
   /** The lease was released, or the client gave up acquiring it. */
   #isOver = false;
+  /** Whether a caller has got the lock. */
+  #hasBegun = false;
   /** The end of the minimum hold. It is 0 until the grant, so a failed attempt keeps no lock. */
   #keptUntilMs = 0;
   /** The lease has begun or was last extended no earlier than this. */
-  #renewedMs = performance.now();
+  #renewedMs = runtime.nowMs();
 
   constructor(nodes: Nodes, options: LeaseOptions) {
     this.#nodes = nodes;
@@ -76,13 +85,14 @@ export class Lease implements Leftover {
 
   /** Returns how much longer a grant can be trusted; 0 if no longer. */
   trustedMs({ sentAtMs }: Confirmation): number {
-    return Math.max(0, sentAtMs + this.options.ttlMs * trustedFraction - performance.now());
+    return Math.max(0, sentAtMs + this.options.ttlMs * trustedFraction - runtime.nowMs());
   }
 
   /** Called when the caller gets the lock. */
   begin({ sentAtMs }: Confirmation): void {
+    this.#hasBegun = true;
     this.#renewedMs = sentAtMs;
-    this.#keptUntilMs = performance.now() + this.options.holdMsMin;
+    this.#keptUntilMs = runtime.nowMs() + this.options.holdMsMin;
   }
 
   /** Stops acquiring the lease. Releases it if the server may have granted it, or still may. */
@@ -131,7 +141,7 @@ export class Lease implements Leftover {
    */
   async replace(
     previous: Pick<LeaseOptions, 'owner' | 'isOwnerChosen'>,
-    sinceMs = performance.now(),
+    sinceMs = runtime.nowMs(),
   ): Promise<Confirmation | undefined> {
     const { names, owner, ttlMs } = this.options;
     const [key] = names;
@@ -188,9 +198,12 @@ export class Lease implements Leftover {
     // A command on a connection that has failed may acquire the lock after this release.
     const repeat = (): void => this.#nodes.backlog.add(this);
     trace.onLostCopy = repeat;
-    const sinceMs = performance.now();
-    const leftMs = this.#renewedMs + this.options.ttlMs - sinceMs;
+    const sinceMs = runtime.nowMs();
+    const leftMs = this.#renewedMs + this.options.ttlMs * trustedFraction - sinceMs;
     try {
+      // The doctor should learn of a holder that is late, but not blame a caller that only waited.
+      const isUnused = !this.#hasBegun && trace.links.length === 0;
+      if (leftMs <= 0 && isUnused) return await this.releaseIfHeld({ limitMs, sinceMs });
       if (leftMs <= 0 || leftMs >= limitMs) return await this.#unlock({ limitMs });
       return await this.#unlock({ limitMs: leftMs }).catch((failure: unknown) => {
         if (!isTemporary(failure)) throw failure;
@@ -211,17 +224,8 @@ export class Lease implements Leftover {
   async releaseIfHeld(
     limit: TimeLimit = { limitMs: replyMsDefault, isBackground: true },
   ): Promise<boolean | undefined> {
-    const { names, owner } = this.options;
-    const findLeftMs = (key: string): Promise<number | undefined> =>
-      this.#nodes.request(['KGET', key, 'OWNER', owner], { key, isRelease: true, ...limit }).then(
-        ({ reply }) => lockInfoOf(reply, key)?.ttlMs,
-        (failure: unknown) => {
-          // The user may lack the permission.
-          if (failure instanceof ReplyError && !isTemporary(failure)) return limit.limitMs;
-          throw failure;
-        },
-      );
-    const held = (await Promise.all(names.map(findLeftMs))).filter((ms) => ms !== undefined);
+    const all = await Promise.all(this.options.names.map((key) => this.#findLeftMs(key, limit)));
+    const held = all.filter((ms) => ms !== undefined);
     if (held.length === 0) return undefined;
     // In the background, the next attempt asks again.
     const limitMs = limit.isBackground ? Math.max(0, ...held) : limit.limitMs;
@@ -230,9 +234,32 @@ export class Lease implements Leftover {
     );
   }
 
+  /** Returns the time in which a release can still reach the lease; undefined if there is none. */
+  async #findLeftMs(key: string, limit: TimeLimit): Promise<number | undefined> {
+    const words = ['KGET', key, 'OWNER', this.options.owner];
+    try {
+      for (;;) {
+        const { reply, sentAtMs } = await this.#nodes.request(words, {
+          key,
+          isRelease: true,
+          ...limit,
+        });
+        const ttlMs = lockInfoOf(reply, key)?.ttlMs ?? 0;
+        if (ttlMs <= releaseMsMin) return undefined;
+        // If the reply was slow, only the next one shows whether the lease has lasted.
+        const leftMs = ttlMs - releaseMsMin - (runtime.nowMs() - sentAtMs);
+        if (leftMs > 0) return leftMs;
+      }
+    } catch (failure) {
+      // The user may lack the permission.
+      if (failure instanceof ReplyError && !isTemporary(failure)) return limit.limitMs;
+      throw failure;
+    }
+  }
+
   /** Returns the rest of the minimum hold, which is negative after its end. */
   #keptMs(): number {
-    return Math.ceil(this.#keptUntilMs - performance.now());
+    return Math.ceil(this.#keptUntilMs - runtime.nowMs());
   }
 
   async #unlock({

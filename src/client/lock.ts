@@ -1,10 +1,11 @@
-import { type LockEvent, publish } from './diagnostics.ts';
+import { type LockEvent, type LockEventKind, publish } from './diagnostics.ts';
 import { LockLostError, type LossReason, ReplyError } from './errors.ts';
 import type { Confirmation, Lease } from './lease.ts';
 import { readOptions, readPositive } from './options/option-values.ts';
 import { isTemporary } from './routing/failures.ts';
+import { runtime, type Timer } from './runtime.ts';
 import type { Handover } from './terms.ts';
-import { randomPauseMs, timerMsMax } from './timers.ts';
+import { randomPauseMs } from './timers.ts';
 
 /** A lease is extended after this fraction of its time to live. */
 const extensionFraction = 1 / 3;
@@ -32,17 +33,17 @@ export class Lock implements AsyncDisposable {
   readonly signal: AbortSignal;
   readonly #lease: Lease;
   readonly #aborter = new AbortController();
-  readonly #heldSinceMs = performance.now();
+  readonly #heldSinceMs = runtime.nowMs();
   readonly #holdEndMs: number;
-  readonly #onEnd: (lock: Lock) => void;
+  #onEnd: (lock: Lock) => void;
   #grant: Confirmation;
   /** Why the extensions since the last grant have failed. */
   #failure: unknown;
-  #timer: NodeJS.Timeout | undefined;
+  #timer: Timer | undefined;
   /** The extension in flight, which never rejects. */
   #extension: Promise<void> | undefined;
-  /** Set during a handover, whose result no caller has received yet. */
-  #cancelHandover: ((reason: unknown) => void) | undefined;
+  /** The lease that replaces this one, while a handover is in progress. */
+  #transit: Lease | undefined;
   /** Set once the lock was released or handed over. Resolves with whether it was still held. */
   #released: Promise<boolean> | undefined;
 
@@ -66,7 +67,7 @@ export class Lock implements AsyncDisposable {
    */
   get trustedMs(): number {
     if (this.#isOver) return 0;
-    const untilHoldEndMs = this.#holdEndMs - performance.now();
+    const untilHoldEndMs = this.#holdEndMs - runtime.nowMs();
     return Math.max(0, Math.min(this.#lease.trustedMs(this.#grant), untilHoldEndMs));
   }
 
@@ -87,18 +88,17 @@ export class Lock implements AsyncDisposable {
    * From now on, this client neither extends nor releases the lock.
    *
    * @param options `ttlMs` is how long the lock stays held if no process takes it over
-   * @throws LockLostError if the lock was lost or released. After any other error, the client
-   *   releases the lock, except for FencepostError BAD_OPTION
+   * @throws LockLostError if the lock was lost or released. After any other error, `signal` has
+   *   aborted and the client releases the lock, except for FencepostError BAD_OPTION
    */
   async handOver(options: { readonly ttlMs: number }): Promise<Handover> {
     const { ttlMs } = readOptions(options, { ttlMs: readPositive }, 'handOver');
     const transit = this.#lease.inTransit(readPositive(ttlMs, 'ttlMs'));
+    if (!this.#isOver && this.trustedMs === 0) this.lose('expired');
     this.signal.throwIfAborted();
     if (this.#isOver) throw new LockLostError(this.name, 'closed');
-    const isTrusted = this.trustedMs > 0;
     this.#released = this.#passOn(transit);
-    if (!(await this.#released))
-      throw new LockLostError(this.name, isTrusted ? 'forced' : 'expired');
+    if (!(await this.#released)) throw this.signal.reason;
     return { name: this.name, owner: transit.options.owner };
   }
 
@@ -109,11 +109,24 @@ export class Lock implements AsyncDisposable {
 
   /** @internal Aborts the signal and stops extending the lock. */
   lose(reason: LossReason, cause?: unknown): void {
-    this.#cancelHandover?.(new LockLostError(this.name, reason, cause));
-    if (this.#isOver) return;
+    if (this.#isOver && this.#transit === undefined) return;
+    const transit = this.#transit;
+    const error = new LockLostError(this.name, reason, cause);
+    this.#transit = undefined;
     this.#publish('lose', { reason });
     this.#stop();
-    this.#aborter.abort(new LockLostError(this.name, reason, cause));
+    this.#aborter.abort(error);
+    // The caller of `handOver` doesn't expect to have to release the lock.
+    if (transit !== undefined) for (const lease of [this.#lease, transit]) lease.giveUp(error);
+  }
+
+  /** @internal Resolves once the lock was lost, released or handed over. */
+  untilEnded(): Promise<void> {
+    return new Promise((resolve) => {
+      const onEnd = this.#onEnd;
+      this.#onEnd = (lock) => resolve(onEnd(lock));
+      if (this.#isOver) resolve();
+    });
   }
 
   get #isOver(): boolean {
@@ -128,45 +141,44 @@ export class Lock implements AsyncDisposable {
     return wasHeld ?? isTrusted;
   }
 
+  /** If the handover fails, the caller may do the work itself, so the lock counts as lost then. */
   async #passOn(transit: Lease): Promise<boolean> {
-    const sinceMs = performance.now();
-    const cancellation = new AbortController();
-    const giveUp = (reason: unknown): void => {
-      cancellation.abort(reason);
-      this.#lease.giveUp(reason);
-      transit.giveUp(reason);
-    };
-    this.#cancelHandover = giveUp;
-    clearTimeout(this.#timer);
-    this.#publish('release', {});
+    const sinceMs = runtime.nowMs();
+    this.#transit = transit;
+    this.#timer?.cancel();
+    this.#timer = runtime.afterMockable(this.trustedMs, () => this.lose('unconfirmed')).unref();
     try {
       // The doctor would take an extension that arrives after the handover for a late one.
       if (this.#extension !== undefined) await this.#lease.finishExtension(this.#extension);
-      cancellation.signal.throwIfAborted();
+      this.signal.throwIfAborted();
       const { isOwnerChosen } = this.#lease.options;
       const grant = await transit.replace({ owner: this.owner, isOwnerChosen }, sinceMs);
-      cancellation.signal.throwIfAborted();
-      // A failed node may still have an acquisition of the old lease.
-      const { links, hasLostCopy } = this.#lease.trace;
-      if (links.length > 0 || hasLostCopy) this.#lease.giveUp(undefined);
-      return grant !== undefined;
+      this.signal.throwIfAborted();
+      if (grant === undefined) {
+        this.lose('forced');
+        return false;
+      }
     } catch (failure) {
-      giveUp(failure);
+      this.lose('closed', failure);
       throw failure;
-    } finally {
-      this.#cancelHandover = undefined;
-      this.#onEnd(this);
     }
+    this.#transit = undefined;
+    this.#stop();
+    this.#publish('release', {});
+    // A failed node may still have an acquisition of the old lease.
+    const { links, hasLostCopy } = this.#lease.trace;
+    if (links.length > 0 || hasLostCopy) this.#lease.giveUp(undefined);
+    return true;
   }
 
   #stop(): void {
-    clearTimeout(this.#timer);
+    this.#timer?.cancel();
     this.#onEnd(this);
   }
 
   #scheduleExtension(): void {
     const { ttlMs } = this.#lease.options;
-    const dueMs = this.#grant.sentAtMs + ttlMs * extensionFraction - performance.now();
+    const dueMs = this.#grant.sentAtMs + ttlMs * extensionFraction - runtime.nowMs();
     this.#extendAfter(Math.min(dueMs, this.trustedMs));
   }
 
@@ -176,14 +188,13 @@ export class Lock implements AsyncDisposable {
         this.#extension = undefined;
       });
     };
-    this.#timer = setTimeout(extend, Math.min(delayMs, timerMsMax));
     // A program that forgets to release the lock still exits, and the lock expires.
-    this.#timer.unref();
+    this.#timer = runtime.afterMockable(delayMs, extend).unref();
   }
 
   /** Never rejects. */
   async #extend(): Promise<void> {
-    const startMs = performance.now();
+    const startMs = runtime.nowMs();
     const limitMs = this.trustedMs;
     if (limitMs === 0) {
       const isTooLong = startMs >= this.#holdEndMs;
@@ -196,7 +207,7 @@ export class Lock implements AsyncDisposable {
       if (grant === undefined) return this.lose(this.trustedMs > 0 ? 'forced' : 'expired');
       this.#grant = grant;
       this.#failure = undefined;
-      this.#publish('extend', { durationMs: performance.now() - startMs });
+      this.#publish('extend', { durationMs: runtime.nowMs() - startMs });
       this.#scheduleExtension();
     } catch (failure) {
       if (this.#isOver) return;
@@ -207,15 +218,12 @@ export class Lock implements AsyncDisposable {
     }
   }
 
-  #publish(kind: Parameters<typeof publish>[0], event: Partial<LockEvent>): void {
+  #publish(kind: LockEventKind, event: Partial<LockEvent>): void {
     const { name, owner, token } = this;
-    publish(kind, {
-      name,
-      owner,
-      token,
-      durationMs: performance.now() - this.#heldSinceMs,
-      ...event,
-    });
+    const durationMs = runtime.nowMs() - this.#heldSinceMs;
+    // A release has a caller of its own.
+    const context = kind === 'release' ? undefined : this.#lease.context;
+    publish(kind, { name, owner, token, durationMs, ...event }, context);
   }
 }
 

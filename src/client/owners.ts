@@ -1,4 +1,4 @@
-import { randomUUID } from 'node:crypto';
+import { runtime } from './runtime.ts';
 
 /*
  * A generated owner consists of the client's name and a UUID. A suffix carries what must change in
@@ -6,7 +6,7 @@ import { randomUUID } from 'node:crypto';
  */
 
 export function generateOwner(clientName: string): string {
-  return `${clientName}:${randomUUID()}`;
+  return `${clientName}:${runtime.uuid()}`;
 }
 
 /**

@@ -1,8 +1,7 @@
-/** With a longer delay, Node's timers would fire immediately. */
-export const timerMsMax = 2 ** 31 - 1;
+import { runtime, type Timer } from './runtime.ts';
 
 /** Pauses between attempts are random, so that clients don't retry at the same time. */
-export const randomPauseMs = (): number => 50 + Math.random() * 150;
+export const randomPauseMs = (): number => 50 + runtime.random() * 150;
 
 /** Returns a pause that doubles with each further failure, up to `factorMax` times the first. */
 export function backoffMs(failureCount: number, factorMax: number): number {
@@ -11,11 +10,16 @@ export function backoffMs(failureCount: number, factorMax: number): number {
 
 /** Keeps the process alive until the work is done. Neither a lock nor an idle connection does. */
 export async function stayAlive<Result>(work: () => Promise<Result> | Result): Promise<Result> {
-  const timer = setInterval(() => {}, timerMsMax);
+  let timer: Timer;
+  const renew = (): Timer => {
+    timer = runtime.after(Number.POSITIVE_INFINITY, renew);
+    return timer;
+  };
+  timer = renew();
   try {
     return await work();
   } finally {
-    clearInterval(timer);
+    timer.cancel();
   }
 }
 
@@ -24,11 +28,11 @@ export function pause(ms: number, signal?: AbortSignal): Promise<void> {
   return new Promise((resolve) => {
     if (signal?.aborted) return resolve();
     const finish = (): void => {
-      clearTimeout(timer);
+      timer.cancel();
       stopListening();
       resolve();
     };
-    const timer = setTimeout(finish, Math.min(ms, timerMsMax));
+    const timer = runtime.after(ms, finish);
     const stopListening = onAbort(signal, finish);
   });
 }

@@ -125,8 +125,14 @@ export class WaitQueue {
     return Array.from(this.#byId.values(), ({ request }) => request);
   }
 
-  /** Returns the position for a request that arrives now. */
-  nextTicket(): Ticket {
+  /**
+   * Returns the position for a request that arrives now. If its owner already waits for the same
+   * keys, it shares that position: a client repeats its wait if it suspects its connection, and
+   * must keep its place when that connection closes.
+   */
+  ticketFor(request: WaitingRequest): Ticket {
+    const twin = this.#findTwin(request);
+    if (twin !== undefined) return twin.ticket;
     this.#followTerm();
     this.#lastSequence += 1;
     const sinceMs = this.#partition.keyspace.nowMs;
@@ -307,6 +313,16 @@ export class WaitQueue {
     for (const request of this.all) {
       if (request.nodeId === nodeId) this.#drop(request.work.requestId);
     }
+  }
+
+  #findTwin(request: WaitingRequest): WaitingRequest | undefined {
+    const { command, work } = request;
+    const owner = command.wait?.ownerOf?.(work.args);
+    if (owner === undefined) return undefined;
+    const keys = keysOfWait(request);
+    const [place] = this.find(work.db, keys[0] ?? '')?.byOwner.get(owner) ?? [];
+    if (place?.queues.length !== keys.length) return undefined;
+    return place.queues.every(({ key }, at) => key === keys[at]) ? place.request : undefined;
   }
 
   /** Removes a request whose node no longer expects an answer to it. */

@@ -68,7 +68,7 @@ export class Waiting {
       return true;
     }
     const { ticket } = request;
-    request.park(ticket.term === NEW_TICKET.term ? queue.nextTicket() : ticket, reply);
+    request.park(ticket.term === NEW_TICKET.term ? queue.ticketFor(request) : ticket, reply);
     queue.add(request);
     return true;
   }

@@ -216,6 +216,21 @@ export const pureFoldersUseNothingImpure: Rule = (file) => {
   return findings;
 };
 
+const runtimeNames = /performance|setTimeout|setInterval|setImmediate|Date|Math\.random/;
+
+/** The client takes its time, timers and random numbers from `runtime.ts`, for the simulator. */
+export const clientUsesItsRuntime: Rule = (file) => {
+  const isOwn =
+    file.path === 'src/client/runtime.ts' || isWithin(file.path, 'src/client/connection');
+  if (isOwn || !isWithin(file.path, 'src/client')) return [];
+  const findings: Finding[] = [];
+  walk(file.tree, (node, parent) => {
+    const detail = impurityOf(node, parent) ?? '';
+    if (runtimeNames.test(detail)) findings.push(findingAt(file, node, `the client ${detail}`));
+  });
+  return findings;
+};
+
 function impurityOf(node: SyntaxNode, parent: SyntaxNode | undefined): string | undefined {
   if (node.type === 'AwaitExpression') return 'awaits';
   if (node.async === true) return 'has an async function';

@@ -5,7 +5,7 @@ import { encodeText } from '../../base/lossless-text.ts';
 import type { Words } from '../../client/command-keys.ts';
 import { Connection } from '../../client/connection/connection.ts';
 import { ReplyError } from '../../client/errors.ts';
-import { timerMsMax } from '../../client/timers.ts';
+import { timerMsMax } from '../../client/runtime.ts';
 import { exitCodes } from '../exit-codes.ts';
 import { addressOf, type Info, RedisFailure, type RedisServer } from '../operate/redis-servers.ts';
 import { loginCommands } from '../send-command.ts';

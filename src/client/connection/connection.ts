@@ -6,6 +6,7 @@ import { assert, FencepostError } from '../../base/errors.ts';
 import { decodeText, encodeText, isBinary } from '../../base/lossless-text.ts';
 import type { Words } from '../command-keys.ts';
 import { failureOf, findHttpProblem, ReplyError, replyErrorOf } from '../errors.ts';
+import { runtime } from '../runtime.ts';
 import { Connector, type ConnectorOptions, type Inquiry } from './connector.ts';
 import { findLoginUser, withDeniedNames } from './denials.ts';
 import { encodeRequest } from './encode-request.ts';
@@ -37,6 +38,30 @@ interface Tuning extends Pick<RedisOptions, 'commandTimeout' | 'disableClientInf
   /** The time for the TCP handshake, and again for that of TLS; 0 is no limit. */
   readonly connectTimeout?: number;
 }
+
+/** The part of a connection that `Nodes` uses. */
+export type LinkConnection = Pick<
+  Connection,
+  | 'isNeeded'
+  | 'isOpen'
+  | 'isLookingUp'
+  | 'hasConnected'
+  | 'isStuck'
+  | 'silentMsMax'
+  | 'keepAlive'
+  | 'holdWrites'
+  | 'endOutput'
+  | 'findSlowStep'
+  | 'open'
+  | 'submit'
+  | 'close'
+>;
+
+/** Opens the connections of `Nodes`. The simulator replaces the function. */
+export const sockets = {
+  open: (address: string, login: Login, connectTimeout: number): LinkConnection =>
+    new Connection(address, login, { connectTimeout }),
+};
 
 export const connectMsDefault = 10_000;
 
@@ -174,7 +199,8 @@ export class Connection {
   /** When the server last replied, or got a command while no other was pending. */
   #silentSinceMs = 0;
   #silentMsMax = silentMsMin;
-  #isReferenced = true;
+  /** Undefined unless the caller decides whether the connection keeps the process alive. */
+  #keepsAlive: boolean | undefined;
 
   /** @param address see `connect` */
   constructor(address: string, login: Login, tuning: Tuning = {}) {
@@ -192,8 +218,8 @@ export class Connection {
       this.#close(problem ? new FencepostError('BAD_OPTION', `${address}: ${problem}`) : failure);
     });
     this.#redis.on('connect', () => {
-      this.#silentSinceMs = performance.now();
-      if (!this.#isReferenced) this.#redis.stream.unref();
+      this.#silentSinceMs = runtime.nowMs();
+      if (this.#keepsAlive === false) this.#redis.stream.unref();
       this.#redis.stream.prependOnceListener('data', (chunk: Buffer) => {
         this.#hasReplied = chunk[0] !== tlsAlert;
         // ioredis takes this refusal for the reply to CLIENT SETNAME, whose errors it ignores.
@@ -203,9 +229,9 @@ export class Connection {
       });
     });
     this.#redis.on('ready', () => {
-      const loginMs = performance.now() - this.#silentSinceMs;
+      const loginMs = runtime.nowMs() - this.#silentSinceMs;
       this.#silentMsMax = Math.min(Math.max(silentMsMin, 2 * loginMs), silentMsMax);
-      this.#silentSinceMs = performance.now();
+      this.#silentSinceMs = runtime.nowMs();
       const { stream } = this.#redis;
       stream.setTimeout(idleMsMax).on('timeout', () => {
         if (this.#pendingCount === 0 && !this.isNeeded()) this.close();
@@ -246,7 +272,7 @@ export class Connection {
     const { status } = this.#redis;
     if (this.#pendingCount === 0 || status === 'connect') return false;
     if (status === 'connecting') return this.#connector.isOverdue(silentMsMin);
-    return performance.now() - this.#silentSinceMs > this.#silentMsMax;
+    return runtime.nowMs() - this.#silentSinceMs > this.#silentMsMax;
   }
 
   /** How long a server that works may leave a command unanswered. */
@@ -254,10 +280,11 @@ export class Connection {
     return this.#silentMsMax;
   }
 
-  /** Lets the process exit even while a reply is pending. Call it before the first command. */
-  unref(): this {
-    this.#isReferenced = false;
-    return this;
+  /** Decides whether the connection keeps the process alive, instead of its pending replies. */
+  keepAlive(isWanted: boolean): void {
+    this.#keepsAlive = isWanted;
+    if (isWanted) this.#redis.stream?.ref();
+    else this.#redis.stream?.unref();
   }
 
   /** Collects commands for a single write, until the returned function is called. */
@@ -373,10 +400,10 @@ export class Connection {
   }
 
   async #waitFor(request: () => Promise<unknown>, words: Words = []): Promise<unknown> {
-    if (this.#pendingCount === 0) this.#silentSinceMs = performance.now();
+    if (this.#pendingCount === 0) this.#silentSinceMs = runtime.nowMs();
     this.#pendingCount += 1;
     // ioredis creates the socket after the first command was queued.
-    if (this.#isReferenced) this.#redis.stream?.ref();
+    if (this.#keepsAlive !== false) this.#redis.stream?.ref();
     try {
       const reply = await request();
       this.#user = findLoginUser(words) ?? this.#user;
@@ -391,9 +418,9 @@ export class Connection {
       this.#explained ??= this.#explain(failure, this.#logsIn || /^auth$/i.test(String(words[0])));
       throw await this.#explained;
     } finally {
-      this.#silentSinceMs = performance.now();
+      this.#silentSinceMs = runtime.nowMs();
       this.#pendingCount -= 1;
-      if (this.#pendingCount === 0) this.#redis.stream?.unref();
+      if (this.#pendingCount === 0 && this.#keepsAlive !== true) this.#redis.stream?.unref();
     }
   }
 

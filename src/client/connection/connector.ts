@@ -10,6 +10,7 @@ import { AbstractConnector } from 'ioredis';
 import { Dial } from '../../dial/dial.ts';
 import { hostNames } from '../../dial/host-name.ts';
 import { isLookupProcessStarting } from '../../dial/lookup.ts';
+import { runtime, type Timer } from '../runtime.ts';
 import type { Target } from './tls-problems.ts';
 
 /** A request to a Sentinel for the node to connect to. */
@@ -51,7 +52,7 @@ export class Connector extends AbstractConnector {
   #socket: Socket | undefined;
   /** When the current handshake began; undefined until the address is known. */
   #stepStartMs: number | undefined;
-  #timer: NodeJS.Timeout | undefined;
+  #timer: Timer | undefined;
   #reject: ((failure: unknown) => void) | undefined;
 
   constructor(options: ConnectorOptions) {
@@ -67,7 +68,7 @@ export class Connector extends AbstractConnector {
   /** Whether another attempt may be faster. It would wait for the same lookup, though. */
   isOverdue(limitMs: number): boolean {
     if (this.#inquiry !== undefined) return this.#inquiry.isStuck;
-    return this.#stepStartMs !== undefined && performance.now() - this.#stepStartMs > limitMs;
+    return this.#stepStartMs !== undefined && runtime.nowMs() - this.#stepStartMs > limitMs;
   }
 
   /** Says what the connection is waiting for. */
@@ -95,7 +96,7 @@ export class Connector extends AbstractConnector {
   }
 
   override disconnect(): void {
-    clearTimeout(this.#timer);
+    this.#timer?.cancel();
     this.#inquiry?.cancel();
     this.#dial?.cancel();
     this.#socket?.destroy();
@@ -128,7 +129,7 @@ export class Connector extends AbstractConnector {
       // ioredis doesn't have the socket yet, so it hasn't sent the password.
       const mismatch = options && secured && findNameMismatch(secured, options);
       if (mismatch) return this.#reject?.(mismatch);
-      clearTimeout(this.#timer);
+      this.#timer?.cancel();
       this.#socket = undefined;
       this.#reject = undefined;
       this.stream = socket;
@@ -173,13 +174,13 @@ export class Connector extends AbstractConnector {
 
   #beginStep(): void {
     const { stepMsMax } = this.#options;
-    this.#stepStartMs = performance.now();
-    clearTimeout(this.#timer);
+    this.#stepStartMs = runtime.nowMs();
+    this.#timer?.cancel();
     if (stepMsMax === 0) return;
-    this.#timer = setTimeout(() => {
+    this.#timer = runtime.afterMockable(stepMsMax, () => {
       const failure = new Error(`connect ETIMEDOUT, waiting for ${this.describeStep()}`);
       this.#reject?.(Object.assign(failure, { code: 'ETIMEDOUT', syscall: 'connect' }));
-    }, stepMsMax);
+    });
   }
 }
 

@@ -1,9 +1,12 @@
+import { runtime, type Timer } from '../runtime.ts';
 import { isTemporary } from './failures.ts';
+import type { Trace } from './request.ts';
 
 /** A lease that may still be held, although its caller has released it or given up. */
 export interface Leftover {
   /** Resolves once the lease is certainly released. */
   releaseIfHeld(): Promise<unknown>;
+  readonly trace?: Pick<Trace, 'abandonedMs'>;
 }
 
 /** A lease takes about a kilobyte. Further ones are left to expire. */
@@ -13,6 +16,9 @@ const batchCountMax = 256;
 
 const pauseMs = 500;
 
+/** The operating system keeps sending the bytes of a closed connection for up to this long. */
+const deliveryMsMax = 120_000;
+
 /**
  * Repeats releases in the background until they have run. No time limits that, because downtime
  * doesn't count against a lease. During an outage, only one of them is tried at a time.
@@ -20,7 +26,7 @@ const pauseMs = 500;
 export class Backlog {
   readonly #leftovers = new Set<Leftover>();
   readonly #onPause: () => void;
-  #timer: NodeJS.Timeout | undefined;
+  #timer: Timer | undefined;
   #isRunning = false;
   #state: 'open' | 'closing' | 'stopped' = 'open';
 
@@ -33,13 +39,15 @@ export class Backlog {
     if (this.#state === 'stopped') return;
     if (this.#leftovers.size < leftoverCountMax) this.#leftovers.add(leftover);
     if (this.#state === 'closing') this.close();
-    else if (!this.#isRunning) this.#timer ??= setTimeout(() => void this.#run(), pauseMs).unref();
+    else if (!this.#isRunning) {
+      this.#timer ??= runtime.after(pauseMs, () => void this.#run()).unref();
+    }
   }
 
   /** Tries each release for the last time. */
   close(): void {
     this.#state = 'closing';
-    clearTimeout(this.#timer);
+    this.#timer?.cancel();
     void this.#try(Number.POSITIVE_INFINITY); // It never rejects.
   }
 
@@ -69,8 +77,21 @@ export class Backlog {
         if (isTemporary(failure) && this.#state === 'open') this.add(leftover);
         return !isTemporary(failure);
       };
-      attempts.push(leftover.releaseIfHeld().then(() => true, onFailure));
+      const onReleased = (): boolean => {
+        this.#repeatIfAbandoned(leftover);
+        return true;
+      };
+      attempts.push(leftover.releaseIfHeld().then(onReleased, onFailure));
     }
     return (await Promise.all(attempts)).includes(true);
+  }
+
+  /**
+   * Suppose that the network holds back an acquisition, and the client closes that connection. No
+   * release can follow the acquisition then, so the client looks again, ever less often.
+   */
+  #repeatIfAbandoned(leftover: Leftover): void {
+    const ageMs = runtime.nowMs() - (leftover.trace?.abandonedMs ?? Number.NEGATIVE_INFINITY);
+    if (ageMs < deliveryMsMax) runtime.after(pauseMs + ageMs / 4, () => this.add(leftover)).unref();
   }
 }

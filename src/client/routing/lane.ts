@@ -1,4 +1,5 @@
-import type { Connection } from '../connection/connection.ts';
+import type { LinkConnection } from '../connection/connection.ts';
+import { runtime } from '../runtime.ts';
 import { backoffMs } from '../timers.ts';
 import { isTemporary } from './failures.ts';
 import { Link } from './link.ts';
@@ -22,7 +23,7 @@ export interface LaneHost {
   readonly pauseMsMax: number;
   readonly pollers: Pollers;
   holdsLocks(): boolean;
-  connect(lane: Lane): Connection;
+  connect(lane: Lane): LinkConnection;
   avoid(node: Node): void;
   answer(copy: Copy, reply: unknown): void;
   noteQueued(request: PendingRequest): void;
@@ -115,7 +116,7 @@ export class Lane {
 
   /** Opens a connection, unless the lane has to back off, or an earlier one may still open. */
   connect(): void {
-    const nowMs = performance.now();
+    const nowMs = runtime.nowMs();
     if (nowMs < this.#connectAtMs) return;
     const { links } = this;
     const opening = links.filter(({ isOpening }) => isOpening);
@@ -138,10 +139,14 @@ export class Lane {
     for (const link of links) link.tick(elapsedMs);
     if (this.#queue.size > 0 && !this.isWorking) {
       if (links.some(isOverdue)) this.host.avoid(this.node);
-      if (this.node.avoidUntilMs > performance.now()) this.#rerouteQueue();
+      if (this.node.avoidUntilMs > runtime.nowMs()) this.#rerouteQueue();
     }
     this.pump();
     return this.#queue.size > 0 || links.some(({ isIdle }) => !isIdle);
+  }
+
+  keepAlive(isWanted: boolean): void {
+    for (const link of this.#links) link.connection.keepAlive(isWanted && !link.isClosed);
   }
 
   /** Closes the connections that haven't opened yet, unless a caller waits for them. */
@@ -178,7 +183,7 @@ export class Lane {
       this.host.avoid(this.node);
       // A connection that has worked is replaced at once.
       const pauseMs = this.#failureCount === 0 ? 0 : this.#pauseMs();
-      this.#connectAtMs = performance.now() + pauseMs;
+      this.#connectAtMs = runtime.nowMs() + pauseMs;
       this.#failureCount += 1;
       if (wasOpening) this.failure = failure;
     }
@@ -236,5 +241,5 @@ export class Lane {
 
 function isOverdue({ isSilent, isOpening, openedMs, connection }: Link): boolean {
   const limitMs = connection.isLookingUp ? lookupPatienceMs : patienceMsMax;
-  return isSilent || (isOpening && performance.now() - openedMs > limitMs);
+  return isSilent || (isOpening && runtime.nowMs() - openedMs > limitMs);
 }

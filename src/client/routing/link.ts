@@ -1,11 +1,11 @@
-import process from 'node:process';
-import timers from 'node:timers';
 import { ChurnMap, ChurnSet } from '../../base/churn-map.ts';
 import { isUnknownOption } from '../../base/error-kind.ts';
 import { limits } from '../../base/limits.ts';
 import { isSessionLock } from '../command-keys.ts';
-import type { Connection } from '../connection/connection.ts';
+import type { LinkConnection } from '../connection/connection.ts';
 import { failureOf, ReplyError, UncertainError } from '../errors.ts';
+import { runtime } from '../runtime.ts';
+import { isTemporary } from './failures.ts';
 import type { Lane } from './lane.ts';
 import type { Copy, Outcome, PendingRequest } from './request.ts';
 
@@ -18,18 +18,14 @@ const busyCountMin = 8;
 /** How long a closed client's socket stays open for its releases. It keeps no process alive. */
 const lingerMs = 10_000;
 
-/** An application's tests may replace the global ones, and commands must still be sent then. */
-const { setImmediate } = timers;
-const { nextTick } = process;
-
 /**
  * One connection, with the commands that it hasn't answered and the waits that it has queued. It
  * decides once for all of them that the node has fallen silent.
  */
 export class Link {
   readonly lane: Lane;
-  readonly connection: Connection;
-  readonly openedMs = performance.now();
+  readonly connection: LinkConnection;
+  readonly openedMs = runtime.nowMs();
   /** Whether the node knows the option `ASYNC`; undefined until a command has used it. */
   knowsAsync: boolean | undefined = undefined;
   #state: 'opening' | 'replying' | 'silent' | 'closed' = 'opening';
@@ -47,7 +43,7 @@ export class Link {
   #isBatching = false;
   #silentMs = 0;
 
-  constructor(lane: Lane, connection: Connection) {
+  constructor(lane: Lane, connection: LinkConnection) {
     this.lane = lane;
     this.connection = connection;
     connection.isNeeded = () => this.#hasSession || lane.keepsIdleLinks;
@@ -103,7 +99,7 @@ export class Link {
     // The node would count the caller twice, and only closing its connection ends the old wait.
     for (const { link, waitId } of request.copies) if (waitId > 0) link.retire();
     const { wait, isRelease, isAtMostOnce } = request.options;
-    const sentAtMs = performance.now();
+    const sentAtMs = runtime.nowMs();
     let { args } = request;
     let waitId = 0;
     const hasRoom = this.#waits.size < limits.asyncWaitCountMax;
@@ -147,10 +143,12 @@ export class Link {
     }
     // It stays open, because the node may still reply, and run the releases that follow.
     this.#state = 'silent';
+    // This ends the held KPOLL, so that a resumed node replies before the waits have moved.
+    if (this.#waits.size > 0) this.#poll();
     this.lane.noteSilence(this.#copies.map(({ request }) => request));
   }
 
-  /** Takes no new requests, and closes once it has answered its commands. That ends its waits. */
+  /** Takes no new requests, and closes once its commands are answered and its waits have moved. */
   retire(): void {
     this.#isRetired = !this.#hasSession;
     // A silent node may still grant its waits, so their releases must be able to follow them.
@@ -184,7 +182,7 @@ export class Link {
     this.#unanswered.clear();
     this.#waits.clear();
     this.connection.endOutput();
-    setTimeout(() => this.connection.close(), lingerMs).unref();
+    runtime.after(lingerMs, () => this.connection.close()).unref();
   }
 
   /** The oldest first, so that waits keep their order on the next connection. */
@@ -235,13 +233,18 @@ export class Link {
 
   #finish(copy: Copy, reply: unknown): void {
     copy.request.removeCopy(copy, reply === null ? 'refused' : 'answered');
-    this.lane.host.answer(copy, reply);
+    if (reply !== null || !waitsElsewhere(copy)) this.lane.host.answer(copy, reply);
   }
 
   #fail(copy: Copy, failure: unknown): void {
-    const outcome: Outcome = failure instanceof UncertainError ? 'lost' : 'refused';
+    const { options, isSettled, copies } = copy.request;
+    // Suppose that a frozen node has a wait and its release, which another node answers. When the
+    // first node resumes, it grants the wait, and drops the release as late. No retry follows that.
+    const isUnreleased =
+      options.isRelease && isTemporary(failure) && (isSettled || copies.length > 1);
+    const outcome: Outcome = failure instanceof UncertainError || isUnreleased ? 'lost' : 'refused';
     copy.request.removeCopy(copy, outcome);
-    this.lane.noteError(copy.request, failure, this);
+    if (!waitsElsewhere(copy)) this.lane.noteError(copy.request, failure, this);
   }
 
   /**
@@ -252,28 +255,31 @@ export class Link {
     this.#state = 'replying';
     this.#silentMs = 0;
     if (this.#isBatching) return;
-    if (this.#unanswered.size + this.#waits.size < busyCountMin) {
+    if (!this.#isBusy()) {
       if (this.lane.size + this.#waits.size > 0 || this.#isRetired) this.#flushSoon();
       return;
     }
     this.#isBatching = true;
     const write = this.connection.holdWrites();
     // A caller may release its lock and then exit without awaiting that.
-    process.on('exit', write);
-    // This runs after all continuations of the replies.
-    nextTick(() => {
+    const stopListening = runtime.onExit(write);
+    runtime.afterMicrotasks(() => {
       this.#flush();
       this.#isBatching = false;
-      process.off('exit', write);
+      stopListening();
       write();
     });
   }
 
-  /** Waits for the end of this turn of the event loop, so that its commands share one KPOLL. */
+  #isBusy(): boolean {
+    return this.#unanswered.size + this.#waits.size >= busyCountMin;
+  }
+
+  /** A busy link waits for the end of this turn, so that the turn's commands share one KPOLL. */
   #flushSoon(): void {
     if (this.#isFlushQueued || this.#isBatching) return;
     this.#isFlushQueued = true;
-    setImmediate(() => {
+    (this.#isBusy() ? runtime.afterPoll : runtime.afterMicrotasks)(() => {
       this.#isFlushQueued = false;
       this.#flush();
     });
@@ -282,8 +288,21 @@ export class Link {
   #flush(): void {
     this.lane.pump();
     if (this.#state === 'closed') return;
-    if (this.#isRetired && this.#unanswered.size === 0 && !this.isSilent) this.close();
+    const isDone = this.#isRetired && this.#unanswered.size === 0 && !this.isSilent;
+    if (isDone && this.#moveWaits()) this.close();
     else if (this.#waits.size > 0 && this.#lastPoll === undefined) this.#poll();
+  }
+
+  /**
+   * Returns whether other links have queued all waits. A wait that joins while its owner is still
+   * in the queue gets the same place, so this link must stay open until then.
+   */
+  #moveWaits(): boolean {
+    const unmoved = [...this.#waits.values()].filter(({ request: { isSettled, copies } }) => {
+      return !isSettled && !copies.some(({ link, isQueued }) => isQueued && link.isWorking);
+    });
+    for (const { request } of unmoved) this.lane.host.reroute(request);
+    return unmoved.length === 0;
   }
 
   #poll(): void {
@@ -305,12 +324,19 @@ export class Link {
     if (this.#state === 'closed') return;
     const wasOpening = this.isOpening;
     const copies = this.#copies;
+    const isAbandoned = !isNodesFault && (this.isSilent || this.#unanswered.size > 0);
     this.#state = 'closed';
     this.#unanswered.clear();
     this.#waits.clear();
+    this.connection.keepAlive(false);
     this.connection.close();
-    for (const copy of copies) copy.request.removeCopy(copy, 'lost');
+    for (const copy of copies) copy.request.removeCopy(copy, isAbandoned ? 'abandoned' : 'lost');
     const requests = copies.map(({ request }) => request);
     this.lane.noteEnd({ failure, isNodesFault, wasOpening, requests });
   }
+}
+
+/** The result of an old copy doesn't end a request whose wait would then stay in the queue. */
+function waitsElsewhere({ request }: Copy): boolean {
+  return request.copies.some(({ waitId, link }) => waitId > 0 && link.isWorking);
 }

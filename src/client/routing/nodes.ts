@@ -1,7 +1,13 @@
 import { ChurnSet } from '../../base/churn-map.ts';
 import { addPrefix, removePrefix, type Words } from '../command-keys.ts';
-import { Connection, connectMsDefault, type Login } from '../connection/connection.ts';
+import {
+  connectMsDefault,
+  type LinkConnection,
+  type Login,
+  sockets,
+} from '../connection/connection.ts';
 import type { Settings } from '../options/settings.ts';
+import { runtime, type Timer } from '../runtime.ts';
 import { backoffMs } from '../timers.ts';
 import { Backlog } from './backlog.ts';
 import { isLate } from './failures.ts';
@@ -54,7 +60,9 @@ export class Nodes {
   /** The requests that aren't settled, and those of them that pause after a failure. */
   readonly #requests = new ChurnSet<PendingRequest>();
   readonly #paused = new Set<PendingRequest>();
-  #ticker: NodeJS.Timeout | undefined;
+  /** The number of requests that a caller waits for. */
+  #awaitedCount = 0;
+  #ticker: Timer | undefined;
   #tickedMs = 0;
   /** Replaces the login of the settings. */
   #login: Login = {};
@@ -103,7 +111,8 @@ export class Nodes {
     this.#maybeRefresh(options);
     const request = new PendingRequest(words, addPrefix(words, this.#prefix), options, this.#host);
     this.#requests.add(request);
-    this.#ticker ??= this.#startTicks();
+    this.#ticker ??= this.#startTick();
+    if (!options.isBackground) this.#countAwaited(1);
     const followed = options.isRelease ? this.#followCopies(request) : undefined;
     const lane = followed?.lane ?? this.#joinOrChoose(request);
     if (this.#order.enter(request, lane)) this.#start(request, followed ? undefined : lane);
@@ -120,7 +129,7 @@ export class Nodes {
       const lane = this.#laneOf(node, 'extensions');
       if (holdsLocks() && !this.isClosed && !lane.isWorking) lane.connect();
     };
-    setTimeout(prepare, prepareMs).unref();
+    runtime.after(prepareMs, prepare).unref();
   }
 
   /** Applies a login to all connections, after `link` has accepted it. */
@@ -135,7 +144,7 @@ export class Nodes {
   }
 
   /** Rejects all requests except releases, which get up to a second from `sinceMs`. */
-  close(sinceMs = performance.now()): Promise<void> {
+  close(sinceMs = runtime.nowMs()): Promise<void> {
     this.#closed ??= this.#close(sinceMs + closeMsMax);
     return this.#closed;
   }
@@ -150,21 +159,21 @@ export class Nodes {
     this.backlog.close();
     if (this.#requests.size > 0) {
       await new Promise<void>((resolve) => {
-        const timer = setTimeout(resolve, Math.max(0, endMs - performance.now()));
+        const timer = runtime.after(endMs - runtime.nowMs(), resolve);
         // One step of a release may lead to another.
         const check = (): void => {
           if (this.#requests.size > 0) return;
-          clearTimeout(timer);
+          timer.cancel();
           resolve();
         };
-        this.#onIdle = () => void setImmediate(check);
+        this.#onIdle = () => runtime.afterPoll(check);
       });
     }
     this.#state = 'closed';
     this.backlog.stop();
     for (const request of [...this.#requests].reverse()) request.fail(reason);
     for (const lane of this.#lanes) for (const link of lane.links) link.leave();
-    clearInterval(this.#ticker);
+    this.#ticker?.cancel();
   }
 
   /**
@@ -183,20 +192,24 @@ export class Nodes {
 
   /** Called when the earlier requests for its names allow it. */
   #start(request: PendingRequest, chosen?: Lane): void {
-    const { isRelease, trace, lane, patienceMs } = request.options;
+    const { isRelease, trace, lane } = request.options;
     if (request.isServed) return;
     const extending = isRelease ? trace?.links.find(({ isReplying }) => isReplying) : undefined;
     if (extending !== undefined) return extending.send(request);
     // Another caller may have to push the element for which a command waits.
     if (lane === 'blocking') this.#order.leave(request);
-    if (patienceMs !== undefined) {
-      request.patienceTimer = setTimeout(() => this.#losePatience(request), patienceMs).unref();
-    }
+    this.#beginPatience(request);
     (chosen ?? this.#choose(request)).add(request);
   }
 
+  #beginPatience(request: PendingRequest): void {
+    const { patienceMs } = request.options;
+    if (patienceMs === undefined) return;
+    request.patienceTimer = runtime.after(patienceMs, () => this.#losePatience(request)).unref();
+  }
+
   #losePatience(request: PendingRequest): void {
-    request.patienceTimer?.refresh();
+    this.#beginPatience(request);
     request.triedNodes ??= new Set();
     for (const lane of [request.lane, ...request.copies.map(({ link }) => link.lane)]) {
       if (lane !== undefined) request.triedNodes.add(lane.node);
@@ -223,7 +236,7 @@ export class Nodes {
     if (wasSent) request.failureCount += 1;
     if (!wasSent || request.failureCount === 1) return this.#reroute(request);
     const pauseMs = backoffMs(request.failureCount - 1, patienceMs === undefined ? 5 : 1);
-    request.resumeMs = performance.now() + Math.min(pauseMs, this.#host.pauseMsMax);
+    request.resumeMs = runtime.nowMs() + Math.min(pauseMs, this.#host.pauseMsMax);
     this.#paused.add(request);
   }
 
@@ -248,7 +261,7 @@ export class Nodes {
 
   #choose({ options, triedNodes, laneName: name }: PendingRequest): Lane {
     const { key, first, isPinned, spareLane } = options;
-    const nowMs = performance.now();
+    const nowMs = runtime.nowMs();
     const node =
       first !== undefined && (isPinned || first.avoidUntilMs <= nowMs)
         ? first
@@ -272,11 +285,12 @@ export class Nodes {
     return lane;
   }
 
-  #connect({ node: { address } }: Lane): Connection {
+  #connect({ node: { address } }: Lane): LinkConnection {
     const login = { ...this.#settings.loginOf?.(address), ...this.#login };
     const connectTimeout = Math.min(Math.max(connectMsDefault, this.replyMsMax), connectMsMax);
-    // The timers of the requests keep the process alive.
-    return new Connection(address, login, { connectTimeout }).unref();
+    const connection = sockets.open(address, login, connectTimeout);
+    connection.keepAlive(this.#awaitedCount > 0);
+    return connection;
   }
 
   #timeOut(request: PendingRequest): void {
@@ -294,32 +308,44 @@ export class Nodes {
     this.#requests.delete(request);
     this.#paused.delete(request);
     this.#order.leave(request);
+    if (!request.options.isBackground) this.#countAwaited(-1);
     if (this.#requests.size === 0) this.#onIdle?.();
   }
 
-  #startTicks(): NodeJS.Timeout {
-    this.#tickedMs = performance.now();
-    return setInterval(() => this.#tick(), tickMs).unref();
+  /** Keeps the process alive while a caller waits. A test may have mocked the request's timer. */
+  #countAwaited(change: 1 | -1): void {
+    const wasAwaited = this.#awaitedCount > 0;
+    this.#awaitedCount += change;
+    if (wasAwaited === this.#awaitedCount > 0) return;
+    if (wasAwaited) this.#ticker?.unref();
+    else this.#ticker?.ref();
+    for (const lane of this.#lanes) lane.keepAlive(!wasAwaited);
+  }
+
+  #startTick(): Timer {
+    this.#tickedMs = runtime.nowMs();
+    const ticker = runtime.after(tickMs, () => this.#tick());
+    return this.#awaitedCount > 0 ? ticker : ticker.unref();
   }
 
   #tick(): void {
-    const nowMs = performance.now();
+    const nowMs = runtime.nowMs();
     const elapsedMs = Math.min(nowMs - this.#tickedMs, tickMsMax);
-    this.#tickedMs = nowMs;
+    this.#ticker = this.#startTick();
     let isBusy = this.#requests.size > 0;
     for (const lane of this.#lanes) isBusy = lane.tick(elapsedMs) || isBusy;
     for (const request of this.#paused) {
       if (request.resumeMs <= nowMs && this.#paused.delete(request)) this.#reroute(request);
     }
     if (isBusy) return;
-    clearInterval(this.#ticker);
+    this.#ticker.cancel();
     this.#ticker = undefined;
   }
 
   /** Asks for the current leaders, without waiting for the reply. */
   #maybeRefresh({ lane, isPinned }: RequestOptions): void {
     if (isPinned || lane === 'blocking') return;
-    const source = this.#topology.takeDueRefresh(performance.now());
+    const source = this.#topology.takeDueRefresh(runtime.nowMs());
     if (source === undefined) return;
     this.#askForSlots(source, lane, replyMsDefault)
       .then(({ reply }) => {

@@ -1,5 +1,5 @@
 import type { Words } from '../command-keys.ts';
-import { timerMsMax } from '../timers.ts';
+import { runtime, type Timer } from '../runtime.ts';
 import { Failures } from './failures.ts';
 import type { Lane, LaneName } from './lane.ts';
 import type { Link } from './link.ts';
@@ -66,7 +66,7 @@ export interface QueueWish {
 
 export interface Answer {
   readonly reply: unknown;
-  /** `performance.now()` just before the command with this reply was sent. */
+  /** The time just before the command with this reply was sent. */
   readonly sentAtMs: number;
   /** Whether the command was sent several times, so that an earlier one may have taken effect. */
   readonly isRepeated: boolean;
@@ -112,13 +112,13 @@ export class PendingRequest {
   resumeMs = 0;
   /** The nodes that have used up its `patienceMs`, and the timer for that. */
   triedNodes: Set<Node> | undefined = undefined;
-  patienceTimer: NodeJS.Timeout | undefined = undefined;
+  patienceTimer: Timer | undefined = undefined;
   readonly #host: RequestHost;
   #resolve: (answer: Answer) => void = ignore;
   #reject: (failure: unknown) => void = ignore;
   #failures: Failures | undefined = undefined;
   #sentCount = 0;
-  #limitTimer: NodeJS.Timeout | undefined = undefined;
+  #limitTimer: Timer | undefined = undefined;
 
   constructor(words: Words, args: Words, options: RequestOptions, host: RequestHost) {
     this.words = words;
@@ -131,7 +131,7 @@ export class PendingRequest {
       this.#reject = reject;
     });
     const { limitMs, sinceMs, trace } = options;
-    this.limitTo(sinceMs === undefined ? limitMs : sinceMs + limitMs - performance.now());
+    this.limitTo(sinceMs === undefined ? limitMs : sinceMs + limitMs - runtime.nowMs());
     trace?.requests.push(this);
   }
 
@@ -140,18 +140,21 @@ export class PendingRequest {
     return this.#failures;
   }
 
-  /** Whether another copy is of no use: one is on a connection that delivers replies. */
+  /** Whether another copy is of no use: one is on a connection that will deliver its result. */
   get isServed(): boolean {
-    return this.copies.some(({ link }) => link.isReplying || this.options.isAtMostOnce);
+    return this.copies.some(({ link, isQueued }) => {
+      return (isQueued ? link.isWorking : link.isReplying) || this.options.isAtMostOnce;
+    });
   }
 
   /** Replaces the time limit. It counts from now. */
   limitTo(ms: number): void {
-    clearTimeout(this.#limitTimer);
+    this.#limitTimer?.cancel();
     // If the process was suspended, the reply may already be in the socket: read it first. Timers
     // can be a millisecond early.
-    const timeOut = (): unknown => setImmediate(() => this.isSettled || this.#host.onTimeout(this));
-    this.#limitTimer = setTimeout(timeOut, Math.min(Math.max(0, Math.ceil(ms)) + 1, timerMsMax));
+    const timeOut = (): void =>
+      runtime.afterPoll(() => this.isSettled || this.#host.onTimeout(this));
+    this.#limitTimer = runtime.afterMockable(Math.max(0, Math.ceil(ms)) + 1, timeOut);
     if (this.options.isBackground) this.#limitTimer.unref();
   }
 
@@ -183,8 +186,8 @@ export class PendingRequest {
   #settle(link: Link | undefined): void {
     const { trace, abandonsCopies } = this.options;
     this.isSettled = true;
-    clearTimeout(this.#limitTimer);
-    clearTimeout(this.patienceTimer);
+    this.#limitTimer?.cancel();
+    this.patienceTimer?.cancel();
     this.lane?.remove(this);
     if (trace !== undefined) remove(trace.requests, this);
     if (abandonsCopies) {
@@ -195,8 +198,12 @@ export class PendingRequest {
   }
 }
 
-/** `refused`: the copy has certainly changed nothing. `lost`: it may have run, or may still run. */
-export type Outcome = 'answered' | 'refused' | 'lost';
+/**
+ * `refused`: the copy has certainly changed nothing. `lost`: the lease may be held, whatever other
+ * nodes have replied. `abandoned`: the same, and the network may still deliver the copy, because
+ * this client has closed its connection.
+ */
+export type Outcome = 'answered' | 'refused' | 'lost' | 'abandoned';
 
 /** What the commands of one lease or one call have left on the connections. */
 export class Trace {
@@ -205,6 +212,8 @@ export class Trace {
   /** The number of copies that were sent, except for those that were refused. */
   runCount = 0;
   hasLostCopy = false;
+  /** When a copy was last abandoned. */
+  abandonedMs = Number.NEGATIVE_INFINITY;
   onLostCopy: (() => void) | undefined = undefined;
   readonly #copies: Copy[] = [];
 
@@ -227,7 +236,8 @@ export class Trace {
   removeCopy(copy: Copy, outcome: Outcome): void {
     remove(this.#copies, copy);
     if (outcome === 'refused') this.runCount -= 1;
-    if (outcome !== 'lost') return;
+    if (outcome === 'abandoned') this.abandonedMs = runtime.nowMs();
+    else if (outcome !== 'lost') return;
     this.hasLostCopy = true;
     this.onLostCopy?.();
   }

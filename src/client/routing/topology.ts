@@ -1,6 +1,7 @@
 import { encodeText } from '../../base/lossless-text.ts';
 import { slotOf } from '../../keyspace/slot.ts';
 import { joinAddress, type Settings } from '../options/settings.ts';
+import { runtime } from '../runtime.ts';
 import { type Lane, type LaneName, patienceMsMax } from './lane.ts';
 
 export interface Node {
@@ -62,7 +63,7 @@ export class Topology {
   }
 
   avoid(node: Node): void {
-    const nowMs = performance.now();
+    const nowMs = runtime.nowMs();
     node.avoidUntilMs = nowMs + avoidMs;
     if (node.standing === 'working') node.standing = 'unconfirmed';
     this.#refreshAtMs = Math.min(this.#refreshAtMs, nowMs + refreshMs.afterFailure);

@@ -29,3 +29,14 @@ export interface CommandRunner {
   /** Finds out what the call would have done to these leases; see `policies/doctor/dry-run.ts`. */
   runDry(call: Call, leases: readonly Lease[]): readonly Intent[];
 }
+
+/** Returns whether a SET has `IFEQ` or `IFDEQ`. Every SET gets here, so this allocates nothing. */
+export function hasComparison(args: readonly ByteString[]): boolean {
+  for (let at = 3; at < args.length - 1; at += 1) {
+    const option = args[at] ?? '';
+    if (option.length > 3 && comparisonOption.test(option)) return true;
+  }
+  return false;
+}
+
+const comparisonOption = /^ifd?eq$/i;

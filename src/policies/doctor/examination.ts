@@ -9,7 +9,13 @@ import { type Lease, leaseOfHold, NEVER } from '../../keyspace/lease.ts';
 import type { Purpose } from '../../keyspace/lock-watcher.ts';
 import { type Change, changeBetween, type Encounter } from '../../keyspace/lock-watcher.ts';
 import type { RefusalTable } from './activity.ts';
-import type { Call, ClientWork, CommandRunner, Intent } from './call.ts';
+import {
+  type Call,
+  type ClientWork,
+  type CommandRunner,
+  hasComparison,
+  type Intent,
+} from './call.ts';
 import { findAcquirer, isSameClient, isSameProcess, type Sender, senderOf } from './client.ts';
 import type { Copies } from './copies.ts';
 import { type Habits, isRegular } from './habits.ts';
@@ -679,14 +685,3 @@ function findLeaseOf(owner: ByteString, lock: Lease): Lease | undefined {
   const hold = findHold(lock, owner);
   return hold && leaseOfHold(lock, owner, hold);
 }
-
-/** Every SET gets here, so this allocates nothing. */
-function hasComparison(args: readonly ByteString[]): boolean {
-  for (let at = 3; at < args.length - 1; at += 1) {
-    const option = args[at] ?? '';
-    if (option.length > 3 && comparisonOption.test(option)) return true;
-  }
-  return false;
-}
-
-const comparisonOption = /^ifd?eq$/i;

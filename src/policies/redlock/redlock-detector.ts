@@ -8,6 +8,7 @@ import { holderOf } from '../../keyspace/grant.ts';
 import type { Lease } from '../../keyspace/lease.ts';
 import type { Reply } from '../../resp/reply.ts';
 import type { PolicyContext } from '../context.ts';
+import { hasComparison } from '../doctor/call.ts';
 import { type Copies, sameAttemptMs } from '../doctor/copies.ts';
 import { HashLists } from '../doctor/hash-lists.ts';
 import { looksLikeData } from '../doctor/owners.ts';
@@ -55,6 +56,8 @@ export class RedlockDetector {
     if (hashList) return hashList;
     const isRefused = keyspace.effectCount === firstEffect;
     if (isRefused ? !mayBeRefusal(reply) : !mayBeRepeat(context, firstEffect)) return undefined;
+    // A client repeats a handover through another node, and meets the owner that it has set.
+    if (isRefused && commandName === 'set' && hasComparison(args)) return undefined;
     const key = args[keyAt] ?? '';
     const lease = keyspace.peek(db, key) ?? findSelected(context, key, copies);
     if (lease === undefined) return undefined;

@@ -1,0 +1,120 @@
+import { randomUUID } from 'node:crypto';
+import process from 'node:process';
+import timers from 'node:timers';
+
+/** With a longer delay, Node's timers would fire immediately. */
+export const timerMsMax = 2 ** 31 - 1;
+
+/** A timer keeps the process alive until `unref` is called. */
+export interface Timer {
+  cancel(): void;
+  ref(): Timer;
+  unref(): Timer;
+}
+
+export interface Runtime {
+  /** Returns the monotonic time. */
+  nowMs(): number;
+  /** Returns a number from 0 up to, but excluding, 1. */
+  random(): number;
+  uuid(): string;
+  /** Starts a timer that fires even while an application's test has mocked the global timers. */
+  after(ms: number, action: () => void): Timer;
+  /**
+   * Starts a timer that such a test controls. Tests rely on that to time out a call, or to prevent
+   * an extension.
+   */
+  afterMockable(ms: number, action: () => void): Timer;
+  /** Runs the action once the event loop has read its sockets. */
+  afterPoll(action: () => void): void;
+  /** Runs the action after all pending continuations of promises. */
+  afterMicrotasks(action: () => void): void;
+  /** Runs the action if the process exits before the returned function is called. */
+  onExit(action: () => void): () => void;
+}
+
+/** The client's only source of time, timers and random numbers. The simulator replaces it. */
+export const runtime: Runtime = {
+  nowMs: () => performance.now(),
+  random: () => Math.random(),
+  uuid: () => randomUUID(),
+  after,
+  afterMockable: (ms, action) => new NodeTimer(globalThis, ms, action),
+  afterPoll,
+  afterMicrotasks: (action) => nextTick(action),
+  onExit,
+};
+
+type TimerFunctions = Pick<typeof timers, 'setTimeout' | 'clearTimeout'>;
+
+/**
+ * A test may mock the timers after it has loaded the client, or load the client while they are
+ * mocked. So if these functions differ from the global ones, the client uses both.
+ */
+const atLoad = {
+  setTimeout: timers.setTimeout,
+  clearTimeout: timers.clearTimeout,
+  setImmediate: timers.setImmediate,
+};
+
+const { nextTick } = process;
+
+class NodeTimer implements Timer {
+  readonly #handle: NodeJS.Timeout;
+  readonly #clear: TimerFunctions['clearTimeout'];
+
+  constructor({ setTimeout, clearTimeout }: TimerFunctions, ms: number, action: () => void) {
+    // Node.js prints a warning for a delay outside this range.
+    this.#handle = setTimeout(action, ms > 0 ? Math.min(ms, timerMsMax) : 0);
+    this.#clear = clearTimeout;
+  }
+
+  cancel(): void {
+    const clear = this.#clear;
+    clear(this.#handle);
+  }
+
+  ref(): Timer {
+    this.#handle.ref?.();
+    return this;
+  }
+
+  unref(): Timer {
+    this.#handle.unref?.();
+    return this;
+  }
+}
+
+function after(ms: number, action: () => void): Timer {
+  if (setTimeout === atLoad.setTimeout) return new NodeTimer(atLoad, ms, action);
+  const fire = (): void => {
+    pair.cancel();
+    action();
+  };
+  const both = [new NodeTimer(atLoad, ms, fire), new NodeTimer(globalThis, ms, fire)];
+  const forBoth = (method: keyof Timer) => (): Timer => {
+    for (const timer of both) timer[method]();
+    return pair;
+  };
+  const pair: Timer = { cancel: forBoth('cancel'), ref: forBoth('ref'), unref: forBoth('unref') };
+  return pair;
+}
+
+function afterPoll(action: () => void): void {
+  if (setImmediate === atLoad.setImmediate) return void setImmediate(action);
+  let hasRun = false;
+  for (const schedule of [atLoad.setImmediate, setImmediate]) {
+    schedule(() => {
+      if (hasRun) return;
+      hasRun = true;
+      action();
+    });
+  }
+}
+
+/** Node.js would warn about a leak if the application already has ten listeners. */
+function onExit(action: () => void): () => void {
+  const countMax = process.getMaxListeners();
+  process.setMaxListeners(0).on('exit', action).setMaxListeners(countMax);
+  return () => void process.off('exit', action);
+}
