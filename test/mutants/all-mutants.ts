@@ -1,5 +1,6 @@
 import { asyncWaitMutants } from './async-wait-mutants.ts';
 import { classes } from './classes.ts';
+import { clientMutants } from './client-mutants.ts';
 import { connectionMutants } from './connection-mutants.ts';
 import { containmentMutants } from './containment-mutants.ts';
 import { divergenceMutants } from './divergence-mutants.ts';
@@ -31,6 +32,7 @@ export const mutants: readonly Mutant[] = [
   ...connectionMutants,
   ...loginMutants,
   ...asyncWaitMutants,
+  ...clientMutants,
   ...voteMutants,
   ...lateMutants,
   ...heartbeatMutants,

@@ -12,11 +12,11 @@ export interface Edit {
 
 /**
  * The program that searches for the bug: the simulator, also with mostly Redlock clients, mostly
- * careless clients, one sick part at a time, `--tokens-above now`, delayed lock clients or waits
- * with `ASYNC`, or random tests of the Raft core alone, or of routing on nodes whose disks never
- * fail, or the comparison with separate Redis servers, or commands that throw at each of their
- * writes, or a simulated cluster with a wrong replica, or with a successor, or one scripted
- * race.
+ * careless clients, one sick part at a time, `--tokens-above now`, delayed lock clients, waits with
+ * `ASYNC` or the real client, or random tests of the Raft core alone, or of routing on nodes whose
+ * disks never fail, or the comparison with separate Redis servers, or commands that throw at each
+ * of their writes, or a simulated cluster with a wrong replica, or with a successor, or one
+ * scripted race.
  */
 export const catchers = [
   'simulator',
@@ -26,6 +26,7 @@ export const catchers = [
   'clock-tokens',
   'late-locks',
   'async-waits',
+  'client',
   'core',
   'routing',
   'comparison',

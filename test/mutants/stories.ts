@@ -3,6 +3,7 @@ import { FreezingCluster } from '../harness/freezing-cluster.ts';
 import { type Answer, type Client, plainReply } from '../harness/small-client.ts';
 import { SmallCluster } from '../harness/small-cluster.ts';
 import { stateOf, take, talk, waitFor } from '../routing/wire.ts';
+import { clientStories } from '../sim/client/stories.ts';
 
 /**
  * Races that the simulator's seeds reach too rarely to catch a mutant within minutes. Each story
@@ -13,6 +14,7 @@ export const stories = {
   'a late release that follows a late acquisition overtakes no rival': pauseTwice,
   'a cancellation that a deposed leader has lost still releases the grant': loseCancellation,
   'after a snapshot, an acquisition never gets LATE for a lock that it holds': skipReceipt,
+  ...clientStories,
 } as const;
 
 export type Story = keyof typeof stories;

@@ -107,8 +107,8 @@ const gate: readonly Omit<Stage, 'isGate'>[] = [
     name: 'fixed-sim',
     summary: 'the simulator on fixed seeds with every kind of fault, client and sick part',
     steps: () =>
-      [[], ['--partial']].map((flags) =>
-        program('sim', '--cover', '--seed=1', '--jobs=2', ...flags),
+      [['--cover'], ['--cover', '--partial'], ['--client', '--seeds=300', '--every-invariant']].map(
+        (flags) => program('sim', '--seed=1', '--jobs=2', ...flags),
       ),
   },
   {
@@ -181,6 +181,7 @@ const searches: readonly Omit<Stage, 'isGate'>[] = [
         [`--seeds=${Math.max(shortSeedCountMin, Math.ceil(100 * minutes))}`, '--every-invariant'],
         [`--seeds=${Math.max(6, Math.ceil(2 * minutes))}`, '--long'],
         [`--seeds=${Math.max(6, Math.ceil(2 * minutes))}`, '--partial', '--every-invariant'],
+        [`--seeds=${Math.max(2_000, Math.ceil(50 * minutes))}`, '--client', '--every-invariant'],
       ].map((flags) => program('sim', '--jobs=2', '--keep-going', ...flags)),
   },
   {

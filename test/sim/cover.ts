@@ -83,7 +83,7 @@ export class Cover {
     if (gaps.length > 0) return;
     const clients = clientsOf(profile).filter((name) => {
       const count = clientCounts[name];
-      return count === undefined || counts[count] > 0;
+      return count === undefined || (counts[count] ?? 0) > 0;
     });
     for (const feature of [...faultsByKind.keys(), ...clients, ...settingsOf(profile)]) {
       this.missing.delete(feature);

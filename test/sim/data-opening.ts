@@ -12,6 +12,7 @@ import {
   recoverPartitions,
   reopenDamaged,
 } from '../../src/recovery/open-data.ts';
+import { longMs } from './client/jobs.ts';
 import type { Profile } from './profile.ts';
 import type { OpenedData } from './sim-process.ts';
 import { hostOf } from './sim-transport.ts';
@@ -76,6 +77,7 @@ async function load(
   const options = {
     partitionCount: data.partitionCount,
     leaseGuardPercent: profile.leaseGuardPercent,
+    ttlMsMax: () => (profile.workload === undefined ? 0 : longMs),
     tokenFloor: profile.hasClockTokens ? () => tokenFloorAt(wallMs()) : undefined,
     electionTimeoutTicks: timing.electionTimeoutTicks,
     heartbeatTicks: timing.heartbeatTicks,

@@ -179,7 +179,7 @@ export class FindingChecker {
     const key = findKey(command);
     if (key === undefined) return;
     if (isAcquisition(command) && redlockKeys.some((each) => each === key)) couldFail(acceptsLists);
-    for (const each of command.args[0] === 'DEL' ? command.args.slice(1) : [key]) {
+    for (const each of findSeveralKeys(command) ?? [key]) {
       const known = this.#commands.get(each);
       if (known === undefined) this.#commands.set(each, [command]);
       else known.push(command);
@@ -319,6 +319,11 @@ export class FindingChecker {
 
 function findKey({ args }: Pick<Command, 'args'>): string | undefined {
   return args[args[0]?.startsWith('EVAL') ? 3 : 1];
+}
+
+function findSeveralKeys({ args }: Pick<Command, 'args'>): readonly string[] | undefined {
+  if (args[0] === 'KMUNLOCK') return args.slice(2, -1);
+  return args[0] === 'DEL' ? args.slice(1) : undefined;
 }
 
 function isAcquisition({ args }: Pick<Command, 'args'>): boolean {

@@ -39,6 +39,10 @@ export class HealthWatch {
     return Math.max(this.#calmSinceMicros, this.#overloadedUntilMicros);
   }
 
+  get linkChangedAtMicros(): number {
+    return this.#linkChangedAtMicros;
+  }
+
   /** An overload is no fault, and excuses no error. It only delays the ends of waits. */
   get overloadedUntilMicros(): number {
     return this.#overloadedUntilMicros;

@@ -6,6 +6,7 @@
 export type Invariant =
   | (typeof generalInvariants)[number]
   | (typeof partialInvariants)[number]
+  | (typeof clientInvariants)[number]
   | ScenarioInvariant;
 
 /** The invariants that a search without a focus must test. */
@@ -200,6 +201,24 @@ export const partialInvariants = [
   'equally slow disks cause no election',
   'a node is ready only while its commands get through',
   'slow dials leave the cluster ok',
+] as const;
+
+/** The invariants that only `--client` tests, and that such a search must test. */
+export const clientInvariants = [
+  'a trusted lease is held',
+  'a signal aborts before another caller gets the lock',
+  'a signal stays quiet after a release or a handover',
+  'no lock is held without a holder',
+  'every promise of the client settles',
+  'a call fails only with a documented error',
+  'an acquisition ends in time',
+  'a call keeps its process alive',
+  'an idle client keeps no process alive',
+  'a closed client keeps no process alive',
+  'queued callers keep their order',
+  'no caller times out on a free lock',
+  'the doctor blames only a holder that has outlived its lease',
+  'the doctor blames a holder that has outlived its lease',
 ] as const;
 
 /** No search tests these. The scripts in `divergence.ts` and `succession.ts` lead to each one. */

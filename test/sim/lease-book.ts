@@ -1,5 +1,6 @@
 import { assertNever } from '../../src/base/errors.ts';
 import { limits } from '../../src/base/limits.ts';
+import { isInTransit } from '../../src/client/owners.ts';
 import { unpackStrings } from '../../src/keyspace/collections/packed.ts';
 import type { AppliedEffect } from '../../src/keyspace/effect.ts';
 import { grantedAtMs } from '../../src/keyspace/grant.ts';
@@ -234,8 +235,10 @@ export class LeaseBook {
     const isLock = lease.db < limits.databaseCount && !isData && !isProgramKey(lease.key);
     // `PlainDelClient` marks its job as done, which must keep the key taken for as long.
     const isDone = lease.value === 'done' && lease.expiresAtMs === holder?.expiresAtMs;
+    // `HoldChecker` checks that the sender of a handover has stopped trusting its lease.
+    const isPassedOn = isInTransit(lease.value) !== isInTransit(holder?.value ?? '');
     // `ReplyChecker` counts this invariant as tested, when a held lock rejects an acquisition.
-    if (holder !== undefined && group.keepsLocks && isLock && !joins && !isDone) {
+    if (holder !== undefined && group.keepsLocks && isLock && !joins && !isDone && !isPassedOn) {
       const details = `${lease.key} is granted to ${lease.value} while ${holder.value} holds it`;
       throw new Violation('a lock never has two holders by log time', details);
     }

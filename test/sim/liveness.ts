@@ -47,6 +47,7 @@ export async function probe(world: World, advance: (ms: number) => Promise<void>
   check(world.isCalm, 'progress after faults end', () => 'links or leaders keep changing');
   // A node may have found out meanwhile that its disk was rolled back.
   await catchUp();
+  await world.applications?.finish(advance);
   world.logins.settle();
   await waitUntil(() => world.logins.haveAllRecovered, tickCount + answerTicks);
   world.logins.finish();

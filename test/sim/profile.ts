@@ -1,6 +1,9 @@
+import { limits } from '../../src/base/limits.ts';
 import { timing } from '../../src/base/timing.ts';
 import type { ConnectionLimits } from '../../src/connection/connection.ts';
 import type { Prng } from '../harness/prng.ts';
+import { type ClientFaultKind, clientFaultKinds } from './client/client-faults.ts';
+import type { Workload } from './client/jobs.ts';
 
 /** The kinds of faults. Each run draws a subset (swarm testing, Groce et al. 2012). */
 export const faultKinds = [
@@ -79,6 +82,11 @@ export interface Profile extends Clients {
   readonly faults: readonly FaultKind[];
   /** Whether `SickParts` injects its faults. */
   readonly hasSickParts?: boolean;
+  /** The number of applications with the real client, and their faults. */
+  readonly applicationCount: number;
+  readonly clientFaults: readonly ClientFaultKind[];
+  /** Set if the run may have applications. It replaces parts of the workload that they draw. */
+  readonly workload?: Partial<Workload>;
   /** Whether the nodes have `--tokens-above now`. */
   readonly hasClockTokens: boolean;
   /** The `--preferred-leaders` of each node. */
@@ -163,6 +171,10 @@ export interface Knobs {
   readonly votesMsMin: number;
   readonly comparisonMs: number;
   readonly usersWaitMs: number;
+  readonly asyncWaitCountMax: number;
+  readonly polledWaitCountMax: number;
+  readonly waitingPerKeyMax: number;
+  readonly clientPollCountMax: number;
 }
 
 /** The kinds of runs that concentrate on one subject. Each is also a flag of `npm run sim`. */
@@ -173,6 +185,7 @@ export const focuses = [
   'clock-tokens',
   'late-locks',
   'async-waits',
+  'client',
 ] as const;
 
 export type Focus = (typeof focuses)[number];
@@ -226,13 +239,35 @@ export const smallBuffers = {
   heldReplyCountMax: 48,
 };
 
+/** The product's limits for waits. Only the runs with the real client lower them. */
+const waitLimits = {
+  asyncWaitCountMax: limits.asyncWaitCountMax,
+  polledWaitCountMax: limits.polledWaitCountMax,
+  waitingPerKeyMax: limits.waitingPerKeyMax,
+  clientPollCountMax: limits.clientPollCountMax,
+};
+
+/** The faults of nodes that make a difference to a client. */
+const visibleFaults: readonly FaultKind[] = [
+  'crash',
+  'power-loss',
+  'all-down',
+  'drift',
+  'isolate',
+  'one-way',
+  'link-reset',
+  'slow-disk',
+  'stuck-disk',
+  'transfer',
+];
+
 /** The maximum deviation of a clock's rate from 1. */
 const driftMax = 0.08;
 
 export function drawProfile(prng: Prng, options: ProfileOptions): Profile {
   const { focus, fields } = options;
   const drawn = drawGeneral(prng, options);
-  const focused = { ...drawn, ...(focus && fieldsOf(focus, drawn)) };
+  const focused = { ...drawn, ...(focus && fieldsOf(focus, drawn, prng)) };
   const knobs = { ...drawn.knobs, ...focused.knobs, ...fields?.knobs };
   return reconcile({ ...focused, ...fields, knobs });
 }
@@ -247,7 +282,8 @@ export function needsPeers(focus: Focus | undefined): boolean {
 }
 
 function drawGeneral(prng: Prng, { focus, isLong, ...options }: ProfileOptions): Profile {
-  const nodeCount = options.nodeCount ?? prng.pick([needsPeers(focus) ? 5 : 1, 3, 3, 3, 5]);
+  const nodeCounts = focus === 'client' ? [1, 3, 3] : [needsPeers(focus) ? 5 : 1, 3, 3, 3, 5];
+  const nodeCount = options.nodeCount ?? prng.pick(nodeCounts);
   const pace = isLong ? drawLongPace(prng) : drawShortPace(prng);
   // A short run has time for only a few faults, so some runs repeat a few kinds.
   const faultsOneIn = isLong ? 2 : prng.pick([2, 4, 6]);
@@ -260,6 +296,8 @@ function drawGeneral(prng: Prng, { focus, isLong, ...options }: ProfileOptions):
     nodeCount,
     partitionCount: prng.pick([1, 1, 2, 3]),
     faults,
+    applicationCount: 0,
+    clientFaults: [],
     hasClockTokens: prng.oneIn(4),
     clientCount: prng.between(2, 4),
     hasTwins: prng.oneIn(3),
@@ -305,7 +343,7 @@ function drawLongPace(prng: Prng): Pace {
   };
 }
 
-function fieldsOf(focus: Focus, drawn: Profile): ProfileFields {
+function fieldsOf(focus: Focus, drawn: Profile, prng: Prng): ProfileFields {
   const alone = { ...noClients, clientCount: 1, thinkMs: Math.min(drawn.thinkMs, 400) };
   switch (focus) {
     case 'redlock': {
@@ -316,6 +354,8 @@ function fieldsOf(focus: Focus, drawn: Profile): ProfileFields {
       return { ...alone, workerClientCount: 4, knobs: { stepsPerClockRead: 10_000 } };
     case 'async-waits':
       return { ...alone, clientCount: drawn.clientCount, asyncClientCount: 2 };
+    case 'client':
+      return drawClientFields(prng, drawn);
     case 'late-locks':
       return { ...alone, lateLockClientCount: 1 };
     case 'clock-tokens':
@@ -342,6 +382,50 @@ function fieldsOf(focus: Focus, drawn: Profile): ProfileFields {
         },
       };
   }
+}
+
+/** The other runs test the log and the store, so these spend their time on the client. */
+function drawClientFields(prng: Prng, { knobs }: Profile): ProfileFields {
+  const faultsOneIn = prng.pick([3, 6, 100]);
+  const faults = visibleFaults.filter(() => prng.oneIn(faultsOneIn));
+  const clientFaultsOneIn = prng.pick([2, 4, 100]);
+  const clientFaults = clientFaultKinds.filter(() => prng.oneIn(clientFaultsOneIn));
+  const freezes = prng.oneIn(2);
+  const smallLimits = {
+    asyncWaitCountMax: prng.pick([2, 8]),
+    polledWaitCountMax: prng.pick([1, 4]),
+    waitingPerKeyMax: prng.pick([4, 16]),
+    clientPollCountMax: prng.pick([1, 3]),
+  };
+  return {
+    ...noClients,
+    clientCount: 0,
+    applicationCount: prng.between(2, 3),
+    workload: {},
+    partitionCount: prng.pick([1, 1, 2]),
+    faults: freezes ? [...faults, 'pause'] : faults,
+    clientFaults: freezes ? [...clientFaults, 'frozen-node'] : clientFaults,
+    safetyMs: prng.pick([12_000, 20_000]),
+    faultEveryMs: prng.pick([1_000, 2_000, 5_000]),
+    hasClockTokens: false,
+    isGuarded: false,
+    upgradeAtMs: 0,
+    network: { ...reliableFrames, delayMicrosMax: prng.pick([300, 3_000, 30_000]) },
+    encodesMessages: false,
+    knobs: {
+      ...(prng.oneIn(2) && smallLimits),
+      shareCountMax: prng.pick([knobs.shareCountMax, 16]),
+      checkpointRowCount: 400,
+      batchRowCount: 400,
+      checkpointLogBytes: 60_000,
+      checkpointKeysPerTurn: 500,
+      appendsInFlightMax: 64,
+      appendBytesMax: 2 ** 20,
+      expirationsPerTurnMax: 1_000,
+      comparisonMs: 10_000,
+      usersWaitMs: Math.min(knobs.usersWaitMs, 300),
+    },
+  };
 }
 
 /** Adds the faults that the clients need, and removes everything that the cluster can't have. */
@@ -412,6 +496,7 @@ function drawKnobs(prng: Prng): Knobs {
     comparisonMs: prng.pick([1_000, 10_000]),
     // After a short wait, clients reach a node that doesn't know the users yet.
     usersWaitMs: prng.pick([1, 1, 300, 3_000]),
+    ...waitLimits,
   };
 }
 

@@ -4,7 +4,7 @@ import type { WaitingRequest } from '../../src/execution/wait-queue.ts';
 import type { EditEffect } from '../../src/keyspace/collections/edit.ts';
 import { elementOf } from '../../src/keyspace/collections/element.ts';
 import { decodeEffects, keyOf } from '../../src/keyspace/effect.ts';
-import { holderOf, requestIdOf } from '../../src/keyspace/grant.ts';
+import { holderOf, isAcquired, requestIdOf } from '../../src/keyspace/grant.ts';
 import { holdOf } from '../../src/keyspace/hold.ts';
 import { findHold, holdersOf } from '../../src/keyspace/holders.ts';
 import type { Lease } from '../../src/keyspace/lease.ts';
@@ -80,7 +80,7 @@ export class QueueChecker {
           for (const [id, other] of known) {
             const waitsStill = ids.has(id) && other.key === key && other.sinceMs < grantedMs;
             if (!waitsStill) continue;
-            const isNext = ticket !== undefined && isBefore(ticket, other.ticket);
+            const isNext = ticket !== undefined && !isBefore(other.ticket, ticket);
             check(isNext, 'locks are granted in the order of the queue', () => {
               return `${hold.owner} gets ${key} at ${grantedMs}, but ${id} has waited longer`;
             });
@@ -107,6 +107,8 @@ export class QueueChecker {
       place,
       holds.map(({ owner }) => owner),
     );
+    // A handover replaces the owner, so the lock never becomes free.
+    if (lease.type === 'string' && !isAcquired(lease)) return [];
     return holds.filter(({ owner }) => !known.includes(owner));
   }
 

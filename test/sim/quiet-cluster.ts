@@ -9,7 +9,10 @@ import { forgetTransports, replaceTransport } from './sim-transport.ts';
 import { check } from './violation.ts';
 import { World } from './world.ts';
 
-type QuietOptions = Pick<Profile, 'nodeCount' | 'partitionCount' | 'preferredLeaders'> & {
+type QuietOptions = Pick<
+  Profile,
+  'nodeCount' | 'partitionCount' | 'preferredLeaders' | 'workload'
+> & {
   readonly seed: number;
   readonly knobs?: Partial<Knobs>;
 };

@@ -40,6 +40,7 @@ export class ReplyParser {
         return bulk(value);
       }
       case '*':
+        if (line === '-1' && this.#protocol === 2) return NULL;
         return { kind: 'array', items: repeat(line, () => this.next()) };
       case '>':
         return { kind: 'push', items: repeat(line, () => this.next()) };

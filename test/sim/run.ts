@@ -1,4 +1,6 @@
 import { forgetCompiledScripts } from '../../src/commands/scripting/script-sources.ts';
+import { replaceRuntime } from './client/app-process.ts';
+import type { ApplicationCounts } from './client/applications.ts';
 import type { Invariant } from './invariants.ts';
 import { probe } from './liveness.ts';
 import type { Profile } from './profile.ts';
@@ -7,7 +9,7 @@ import { couldFail, testedInvariants, Violation } from './violation.ts';
 import { World, type WorldOptions } from './world.ts';
 
 /** The events of a run. */
-export interface RunCounts {
+export interface RunCounts extends Partial<ApplicationCounts> {
   readonly events: number;
   readonly simulatedMs: number;
   readonly faults: number;
@@ -110,6 +112,7 @@ export async function runSeed(options: WorldOptions, untilMs = Infinity): Promis
   testedInvariants.clear();
   couldFail('the server does not throw');
   const world = new World(options);
+  const restoreRuntime = replaceRuntime(world.scheduler);
   const rejections: unknown[] = [];
   const rejected = (reason: unknown): void => void rejections.push(reason);
   process.on('unhandledRejection', rejected);
@@ -128,6 +131,7 @@ export async function runSeed(options: WorldOptions, untilMs = Infinity): Promis
   } finally {
     process.off('unhandledRejection', rejected);
     forgetTransports();
+    restoreRuntime();
   }
   return resultOf(options.seed, world, violation);
 }
@@ -170,7 +174,11 @@ function resultOf(seed: number, world: World, violation: BrokenInvariant | undef
   const { operator, roster, transactions, messages, collections, queues } = world;
   const sum = (values: readonly number[]): number =>
     values.reduce((total, each) => total + each, 0);
-  const faultsByKind = new Map([...nemesis.counts, ...(world.sickParts?.counts ?? [])]);
+  const faultsByKind = new Map([
+    ...nemesis.counts,
+    ...(world.sickParts?.counts ?? []),
+    ...(world.applications?.faults.counts ?? []),
+  ]);
   const counts: RunCounts = {
     events: scheduler.eventCount,
     simulatedMs: scheduler.nowMs,
@@ -222,6 +230,7 @@ function resultOf(seed: number, world: World, violation: BrokenInvariant | undef
     lateLocksLeft: world.late.leftLocks.size,
     clockTokens: world.tokens.flooredCount,
     absurdClockTokens: world.tokens.unflooredCount,
+    ...world.applications?.counts,
   };
   const gaps = gapsOf(counts, groups.length);
   const tested = testedIn(counts, profile);
@@ -245,6 +254,8 @@ function testedIn({ faults, memberChanges }: RunCounts, profile: Profile): Set<I
 
 /** Returns the events that are missing. Without them, a run proves nothing. */
 export function gapsOf(counts: RunCounts, groupCount: number): readonly string[] {
+  if (counts.callerLocks !== undefined)
+    return counts.callerLocks > 0 ? [] : ['no caller got a lock'];
   const gaps: string[] = [];
   if (counts.leaders <= groupCount) gaps.push('leadership never moved');
   if (counts.checkpoints === 0) gaps.push('nothing was compacted');

@@ -191,11 +191,12 @@ export class SimSocket implements Socket {
 
   /** Ends the requests and keeps reading, as `nc -N` does. */
   halfClose(): void {
-    const { prng, scheduler } = this.#options;
-    const lastMicros = Math.max(this.#segmentAtMicros, this.#sendFromMicros) - scheduler.nowMicros;
-    scheduler.after(Math.max(0, lastMicros) + 1 + (prng.oneIn(2) ? 0 : this.#drawDelay()), () => {
-      this.#endInput();
-    });
+    this.#afterSending(() => this.#endInput());
+  }
+
+  /** Like `close`, but the bytes in flight still arrive. */
+  closeAfterSending(): void {
+    this.#afterSending(() => this.close());
   }
 
   /**
@@ -293,6 +294,12 @@ export class SimSocket implements Socket {
     request.socketPauses = this.#pauses;
     request.findCircumstances = watch();
     request.onRead?.(() => circumstancesOf(request));
+  }
+
+  #afterSending(action: () => void): void {
+    const { prng, scheduler } = this.#options;
+    const lastMicros = Math.max(this.#segmentAtMicros, this.#sendFromMicros) - scheduler.nowMicros;
+    scheduler.after(Math.max(0, lastMicros) + 1 + (prng.oneIn(2) ? 0 : this.#drawDelay()), action);
   }
 
   #transmit(text: ByteString): void {

@@ -1,4 +1,9 @@
-import { generalInvariants, type Invariant, partialInvariants } from './invariants.ts';
+import {
+  clientInvariants,
+  generalInvariants,
+  type Invariant,
+  partialInvariants,
+} from './invariants.ts';
 import type { SimOptions } from './options.ts';
 import type { RunCounts, RunResult } from './run.ts';
 
@@ -17,7 +22,8 @@ export class Totals {
   readonly #needsEveryInvariant: boolean;
 
   constructor({ focus, everyInvariant }: Pick<SimOptions, 'focus' | 'everyInvariant'>) {
-    const invariants = focus === 'partial' ? partialInvariants : generalInvariants;
+    const own = { partial: partialInvariants, client: clientInvariants };
+    const invariants = focus === 'partial' || focus === 'client' ? own[focus] : generalInvariants;
     this.#testCounts = new Map(invariants.map((invariant) => [invariant, 0]));
     this.#needsEveryInvariant = everyInvariant;
   }
@@ -35,7 +41,7 @@ export class Totals {
     }
     // The cast is safe: these are the keys of an object of this type.
     for (const name of Object.keys(result.counts) as (keyof RunCounts)[]) {
-      this.#counts.set(name, this.#get(name) + result.counts[name]);
+      this.#counts.set(name, this.#get(name) + (result.counts[name] ?? 0));
     }
   }
 

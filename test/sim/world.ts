@@ -19,6 +19,7 @@ import { sha1Hex } from '../harness/request.ts';
 import { AsyncWaitChecker, withdrawalMicrosMax } from './async-wait-checker.ts';
 import { asyncRequestCountMax } from './async-wait-client.ts';
 import { batchCountMax } from './batch-client.ts';
+import { Applications } from './client/applications.ts';
 import { CollectionChecker } from './collection-checker.ts';
 import { stringsOf } from './collection-request.ts';
 import { EphemeralChecker } from './ephemeral-checker.ts';
@@ -103,6 +104,7 @@ export class World {
   readonly groups: readonly GroupChecker[];
   readonly nemesis: Nemesis;
   readonly sickParts: SickParts | undefined;
+  readonly applications: Applications | undefined;
   readonly network: Network<readonly RaftPacket[]>;
   readonly book: LeaseBook;
   readonly replies: ReplyChecker;
@@ -227,6 +229,7 @@ export class World {
     const parts = { profile, scheduler, network, roster, operator: this.operator, tokens };
     this.nemesis = new Nemesis({ ...parts, prng: nemesisPrng, trace, died });
     if (profile.hasSickParts) this.sickParts = new SickParts(this, nemesisPrng, trace);
+    if (profile.workload !== undefined) this.applications = this.#makeApplications(prng);
   }
 
   start(): void {
@@ -236,6 +239,7 @@ export class World {
     this.nemesis.start();
     this.#watchFaults();
     this.sickParts?.start();
+    this.applications?.start();
     if (this.profile.upgradeAtMs > 0) this.#upgradeLater();
   }
 
@@ -258,6 +262,7 @@ export class World {
   observe(): void {
     this.#observeTokens();
     this.late.observe(this.nodes);
+    this.applications?.observe();
     if (this.#touched.size === 0) return;
     const { redlockClientCount, batchClientCount, nodeCount, asyncClientCount } = this.profile;
     // The ends of waits outlast their clients' requests, and each node has its own limit for them.
@@ -269,7 +274,8 @@ export class World {
       waitingMax +
       redlockClientCount * nodeCount * inFlightMax +
       batchClientCount * batchCountMax +
-      asyncClientCount * asyncRequestCountMax;
+      asyncClientCount * asyncRequestCountMax +
+      (this.applications?.requestCountMax ?? 0);
     for (const nodeId of this.#touched) {
       const node = this.#node(nodeId);
       const partitions = node.process?.partitions;
@@ -279,6 +285,7 @@ export class World {
         const waiting = node.process.router?.partitions.get(partition.id).queue.all ?? [];
         const { nowMs } = partition.keyspace;
         this.queues.observe(`${nodeId}:${partition.id}`, { waiting, nowMs });
+        this.applications?.waits.observe(waiting);
         this.#trace?.look(nodeId, partition);
         check(partition.waitingCount <= countMax, 'queues stay within their limits', () => {
           return `${partition.waitingCount} outcomes wait in partition ${partition.id}`;
@@ -365,6 +372,7 @@ export class World {
     if (group === undefined) return;
     this.guard.committed(entry, effects);
     const place = { entry, appendedAtMicros: group.appendedAtMicros(entry) };
+    if (partition > 0) this.applications?.committed(effects, place);
     for (const note of effects.map(findNote)) {
       if (note?.finding !== undefined) this.findings.check(note.finding, note.update, place);
     }
@@ -401,6 +409,11 @@ export class World {
       book: this.book,
       counts: this.clientCounts,
     });
+  }
+
+  #makeApplications(prng: Prng): Applications {
+    const trace = (line: string, isRoutine?: boolean): void => this.#trace?.tell(line, isRoutine);
+    return new Applications(this, { prng: new Prng(prng.u32()), port: this.#clientPort(), trace });
   }
 
   #makeClients(prng: Prng): readonly SimClient[] {
@@ -477,6 +490,7 @@ export class World {
     this.#trace?.tell(describe(), true);
     this.late.written(sent, reply);
     this.asyncWaits.written(args, reply);
+    if (this.applications?.isRefusal(args, reply)) return;
     if (reply.kind === 'error' && isDenial(reply) && this.logins.has(id)) {
       return this.logins.denied(reply);
     }
@@ -680,6 +694,7 @@ export class World {
   nodeDied(nodeId: number): void {
     this.health.nodeDied(nodeId);
     this.asyncWaits.nodeDied(nodeId);
+    this.applications?.faults.nodeDied(nodeId);
     for (const client of [...this.#clients, ...this.#others]) client.nodeDied(nodeId);
   }
 

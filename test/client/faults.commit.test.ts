@@ -1,0 +1,271 @@
+import { describe, expect, onTestFinished, test } from 'vitest';
+import type { AcquireOptions } from '../../src/client/client.ts';
+import type { Lock } from '../../src/client/lock.ts';
+import type { Application } from '../sim/client/application.ts';
+import { Scene } from '../sim/client/scene.ts';
+import type { Knobs } from '../sim/profile.ts';
+
+/*
+ * The real client on a simulated cluster, in virtual time. The simulator's checkers run too, so a
+ * serious finding of the doctor fails a test.
+ */
+
+const ttlMs = 600_000;
+const waitMs = 100_000;
+
+async function start(nodeCount: number, knobs: Partial<Knobs> = {}) {
+  const scene = await Scene.start(nodeCount, knobs);
+  onTestFinished(scene.end);
+  const acquire = (app: Application, name: string, options: Partial<AcquireOptions> = {}) =>
+    scene.run(app, (client) => client.acquire(name, { ttlMs, ...options }));
+  const release = (app: Application, lock: Lock) => scene.run(app, () => lock.release());
+  const stall = (app: Application, ms: number, direction: 'requests' | 'replies' | 'both') => {
+    for (const connection of scene.connectionsOf(app)) connection.stall(ms * 1_000, direction);
+  };
+  return { scene, acquire, release, stall, app: await scene.open(), other: await scene.open() };
+}
+
+const many = <Result>(count: number, work: (at: number) => Promise<Result>) =>
+  Promise.all(Array.from({ length: count }, (_, at) => work(at)));
+
+describe('no lock stays without a holder', () => {
+  test('if a resumed leader grants old waits, and drops their releases', async () => {
+    const { scene, app, other } = await start(3, { shareCountMax: 8 });
+    const locks = await scene.run(other, (client) =>
+      many(60, (at) => client.acquire(`order:${at}`, { ttlMs })),
+    );
+    const callers = scene.begin(app, (client) =>
+      many(60, (at) => client.using(`order:${at}`, { ttlMs, waitMs }, () => app.process.sleep(at))),
+    );
+    await scene.wait(1_000);
+    const { process } = scene.cluster.leader;
+    process?.pause();
+    await scene.wait(3_000);
+    await scene.run(other, () => Promise.all(locks.map((lock) => lock.release())));
+    await scene.finish(callers);
+    await scene.wait(5_000);
+    const { grantCount } = scene.cluster.world.book;
+    process?.resume();
+    await scene.wait(10_000);
+    expect(scene.cluster.world.book.grantCount).toBeGreaterThan(grantCount);
+    expect(scene.heldKeys).toEqual([]);
+  });
+
+  test('if an acquisition arrives after its caller has given up', async () => {
+    const { scene, app, acquire, stall } = await start(1);
+    stall(app, 3_000, 'requests');
+    await expect(acquire(app, 'job', { waitMs: 200 })).rejects.toMatchObject({ code: 'NO_REPLY' });
+    await scene.wait(5_000);
+    expect([
+      scene.cluster.world.book.versionsOf({ db: 0, key: 'job' }).length,
+      scene.heldKeys,
+    ]).toEqual([3, []]);
+  });
+});
+
+describe('a holder', () => {
+  test('gets the same lease through another node if the reply is lost', async () => {
+    const { scene, app, acquire, stall } = await start(3);
+    stall(app, 60_000, 'replies');
+    await acquire(app, 'job');
+    expect(scene.cluster.world.book.versionsOf({ db: 0, key: 'job' })[1]?.lease?.token).toBe(
+      (await scene.run(app, (client) => client.get('job')))?.token,
+    );
+  });
+
+  test('counts its trust from sending a slow extension', async () => {
+    const { scene, app, acquire, stall } = await start(1);
+    const lock = await acquire(app, 'job', { ttlMs: 6_000 });
+    await scene.wait(1_900);
+    stall(app, 900, 'replies');
+    await scene.wait(950);
+    expect(lock.trustedMs).toBeGreaterThan(4_500);
+    expect(lock.trustedMs).toBeLessThan(4_600);
+  });
+
+  test('keeps its lock while any node confirms its extensions', async () => {
+    const { scene, app, acquire, stall } = await start(3);
+    const lock = await acquire(app, 'job', { ttlMs: 1_500 });
+    await scene.wait(200);
+    stall(app, 60_000, 'both');
+    await scene.wait(6_000);
+    expect(lock.trustedMs).toBeGreaterThan(0);
+    for (const { process } of scene.cluster.nodes) process?.pause();
+    await scene.wait(1_400);
+    expect(lock.signal.reason).toMatchObject({ reason: 'unconfirmed' });
+  });
+
+  test('never gets a grant that has expired while its process was frozen', async () => {
+    const { scene, app, other, acquire, release } = await start(1);
+    const first = await acquire(other, 'job');
+    const waiting = scene.begin(app, (client) => client.acquire('job', { ttlMs: 1_000, waitMs }));
+    await scene.wait(100);
+    app.process.freeze(3_000);
+    await release(other, first);
+    const lock = await scene.finish(waiting);
+    expect([lock.token, lock.trustedMs > 800]).toEqual([first.token + 2, true]);
+  });
+});
+
+describe('handOver', () => {
+  test('aborts the signal if the server refuses it', async () => {
+    const { scene, app, acquire } = await start(1);
+    const lock = await acquire(app, 'job');
+    const failure = await scene.run(app, () => lock.handOver({ ttlMs: 2 * ttlMs }).catch((e) => e));
+    expect(lock.signal.reason).toMatchObject({ reason: 'closed', cause: failure });
+    await scene.wait(100);
+    expect(scene.heldKeys).toEqual([]);
+  });
+
+  test('aborts the signal before the lease expires, if no node replies', async () => {
+    const { scene, app, acquire } = await start(1);
+    const lock = await acquire(app, 'job', { ttlMs: 1_000 });
+    scene.cluster.leader.process?.pause();
+    const handover = scene.begin(app, () => lock.handOver({ ttlMs }));
+    await scene.wait(950);
+    expect(lock.signal.reason).toMatchObject({ reason: 'unconfirmed' });
+    await expect(handover).rejects.toBe(lock.signal.reason);
+  });
+
+  test('is no Redlock list, although it is repeated through several nodes', async () => {
+    const { scene, app, acquire } = await start(3);
+    const lock = await acquire(app, 'job');
+    const { owner } = await scene.run(app, () => lock.handOver({ ttlMs }));
+    for (const node of scene.cluster.nodes) {
+      const words = ['SET', 'job', owner, 'IFEQ', lock.owner, 'PX', '1000'];
+      for (let count = 0; count < 6; count += 1) await scene.cluster.ask(node, words);
+    }
+    expect([scene.cluster.world.findings.findingCount, lock.signal.aborted]).toEqual([0, false]);
+  });
+});
+
+describe('the queue keeps its order', () => {
+  type Context = Awaited<ReturnType<typeof start>>;
+  const faults: Record<string, (context: Context) => Promise<void>> = {
+    'the server pauses': async ({ scene }) => {
+      scene.cluster.leader.process?.pause();
+      await scene.wait(2_500);
+      scene.cluster.leader.process?.resume();
+    },
+    'the disk stalls': async ({ scene, app }) => {
+      scene.cluster.leader.disk.stuck = true;
+      void scene.begin(app, (client) => client.using('free', { ttlMs, waitMs }, () => undefined));
+      await scene.wait(1_500);
+      scene.cluster.leader.disk.unstick();
+    },
+    "one client's connection stalls": async ({ scene, app, stall }) => {
+      stall(app, 3_000, 'both');
+      await scene.wait(3_000);
+    },
+  };
+
+  test.for(Object.keys(faults))('if %s', async (name) => {
+    const context = await start(1);
+    const { scene, app, other, acquire, release } = context;
+    const first = await acquire(app, 'job');
+    const [turns, callers]: [number[], Promise<unknown>[]] = [[], []];
+    for (let at = 0; at < 20; at += 1) {
+      const caller = scene.begin(at % 2 === 0 ? app : other, (client) =>
+        client.using('job', { ttlMs, waitMs }, () => turns.push(at)),
+      );
+      callers.push(caller);
+      await scene.wait(20);
+    }
+    await faults[name]?.(context);
+    await scene.wait(3_000);
+    expect(await scene.run(other, (client) => client.get('job'))).toMatchObject({ waiters: 20 });
+    await release(app, first);
+    await scene.finish(Promise.all(callers));
+    expect(turns).toEqual(Array.from({ length: 20 }, (_, at) => at));
+  });
+});
+
+test("an old refusal doesn't end a wait that another connection has queued", async () => {
+  const { scene, app, other, acquire, release, stall } = await start(3, { asyncWaitCountMax: 1 });
+  const [first] = [await acquire(other, 'job'), await acquire(other, 'busy')];
+  void scene.begin(app, (client) => client.acquire('busy', { ttlMs, waitMs: 600 }));
+  await scene.wait(100);
+  stall(app, 1_800, 'requests');
+  const waiting = scene.begin(app, (client) => client.acquire('job', { ttlMs, waitMs }));
+  await scene.wait(5_000);
+  expect(await scene.run(other, (client) => client.get('job'))).toMatchObject({ waiters: 1 });
+  await release(other, first);
+  expect((await scene.finish(waiting)).token).toBeGreaterThan(first.token);
+});
+
+describe('a batch that fills the connection', () => {
+  /** Returns how long another caller takes to get a lock that is free after 500 ms. */
+  async function measure(nameOf: (at: number) => string): Promise<number> {
+    const knobs = { asyncWaitCountMax: 4, clientPollCountMax: 2 };
+    const { scene, app, other, acquire, release } = await start(1, knobs);
+    await scene.run(other, (client) => many(200, (at) => client.tryAcquire(nameOf(at), { ttlMs })));
+    const first = await acquire(other, 'order');
+    void scene.begin(app, (client) =>
+      many(200, (at) => client.acquire(nameOf(at), { ttlMs, waitMs })),
+    );
+    await scene.wait(1_000);
+    const { scheduler } = scene.cluster.world;
+    const startMs = scheduler.nowMs;
+    const caller = scene.begin(app, (client) => client.acquire('order', { ttlMs, waitMs: 3_000 }));
+    await scene.wait(500);
+    await release(other, first);
+    await scene.finish(caller);
+    return scheduler.nowMs - startMs;
+  }
+
+  test('for one lock delays no caller of another', async () => {
+    expect(await measure(() => 'export')).toBeLessThan(750);
+  });
+
+  test('for many locks lets no caller time out on a free one', async () => {
+    expect(await measure((at) => `export:${at}`)).toBeLessThan(3_050);
+  });
+});
+
+describe('an acquisition ends in time', () => {
+  test('while no node replies', async () => {
+    const { scene, app } = await start(3);
+    for (const { process } of scene.cluster.nodes) process?.pause();
+    const acquired = scene.begin(app, (client) => client.acquire('job', { ttlMs, waitMs: 1_500 }));
+    await scene.wait(1_510);
+    await expect(Promise.race([acquired, 'waits'])).rejects.toMatchObject({ code: 'NO_REPLY' });
+  });
+
+  test('if every grant arrives too late to be trusted', async () => {
+    const { scene, app, acquire } = await start(1);
+    scene.cluster.leader.disk.slowMicros = 100_000;
+    await expect(acquire(app, 'job', { ttlMs: 1, waitMs: 300 })).rejects.toThrow('no reply');
+  });
+});
+
+test("the doctor doesn't blame a waiter that finds its grant expired", async () => {
+  const { scene, app, other, acquire, release } = await start(1);
+  const first = await acquire(other, 'job');
+  const options = { ttlMs: 1_000, waitMs: 3_500 };
+  const waiting = scene.begin(app, (client) => client.tryAcquire('job', options));
+  await scene.wait(100);
+  app.process.freeze(4_000);
+  await release(other, first);
+  const next = await acquire(other, 'job', { waitMs });
+  expect([await scene.finish(waiting), next.token]).toEqual([null, first.token + 2]);
+  await scene.wait(1_000);
+  expect(scene.cluster.world.findings.findingCount).toBe(0);
+});
+
+test.for(['release', 'handOver'] as const)('a leader runs again after %s', async (method) => {
+  const { scene, app } = await start(1);
+  const events: unknown[] = [];
+  const onElected = async (lock: Lock) => {
+    events.push('elected');
+    if (events.length > 1) return;
+    await lock[method]({ ttlMs: 500 });
+    events.push(lock.signal.aborted);
+  };
+  const onLost = () => events.push('lost');
+  const election = scene.begin(app, (client) => client.elect('leader', { onElected, onLost }));
+  await scene.wait(2_000);
+  await scene.run(app, (client) => client.close());
+  await scene.finish(election);
+  expect(events.filter((event) => event !== false)).toEqual(['elected', 'lost', 'elected', 'lost']);
+  expect([events.includes(false), app.process.handles.size]).toEqual([true, 0]);
+});

@@ -1,0 +1,160 @@
+import type { ProfileFields } from '../sim/profile.ts';
+import type { Edit, Mutant } from './mutant.ts';
+
+const lease = 'src/client/lease.ts';
+const lock = 'src/client/lock.ts';
+const link = 'src/client/routing/link.ts';
+const nodes = 'src/client/routing/nodes.ts';
+const acquisition = 'src/client/acquisition.ts';
+
+const often = { faultEveryMs: 1_000, safetyMs: 20_000 };
+const calm: ProfileFields = { faults: [], clientFaults: [] };
+const longLeases = { ttlsMs: [600_000], batchCountMax: 40, batchOneIn: 2, thinkMs: 300 };
+const shortLeases = { ttlsMs: [600, 1_000], batchCountMax: 12, thinkMs: 300 };
+
+const stalls: ProfileFields = {
+  ...often,
+  faults: [],
+  clientFaults: ['stalled-route', 'stalled-connection'],
+};
+
+const freezes: ProfileFields = {
+  ...often,
+  faults: [],
+  clientFaults: ['frozen-application'],
+  workload: shortLeases,
+};
+
+function mutant(name: string, breaks: string, edit: Edit, profile: ProfileFields = {}): Mutant {
+  return { name, breaks, edits: [edit], nodes: 1, catcher: 'client', profile };
+}
+
+/** Mutants of `FencepostClient`, and of the rules of the server that exist for it. */
+export const clientMutants: readonly Mutant[] = [
+  mutant(
+    'extension-trusted-late',
+    'trust counts from the reply to an extension',
+    { file: lease, from: 'sentAtMs: this.#renewedMs }', to: 'sentAtMs: runtime.nowMs() }' },
+    { ...stalls, clientFaults: ['stalled-route', 'frozen-application'], workload: shortLeases },
+  ),
+  mutant(
+    'grant-trusted-late',
+    'trust counts from the reply to an acquisition',
+    {
+      file: acquisition,
+      from: 'const { reply, sentAtMs, wasQueued, link } = answer;',
+      to: 'const { reply, wasQueued, link } = answer, sentAtMs = runtime.nowMs();',
+    },
+    freezes,
+  ),
+  mutant(
+    'unconfirmed-lock-kept',
+    "the signal doesn't abort if no node confirms an extension",
+    { file: lock, from: 'this.#extendAfter(Math.min(randomPauseMs(), this.trustedMs));', to: ';' },
+    { ...stalls, workload: shortLeases },
+  ),
+  mutant(
+    'failed-handover-quiet',
+    "the signal doesn't abort after a failed handover",
+    {
+      file: lock,
+      from: 'this.#aborter.abort(error);',
+      to: 'transit || this.#aborter.abort(error);',
+    },
+    calm,
+  ),
+  mutant('release-aborts', 'the signal aborts after a release', {
+    file: lock,
+    from: 'const wasHeld = await this.#lease.release();',
+    to: 'this.#aborter.abort(); const wasHeld = await this.#lease.release();',
+  }),
+  mutant(
+    'abandoned-grant-kept',
+    'a caller that gives up sends no release',
+    { file: lease, from: 'if (this.trace.runCount > 0)', to: 'if (false)' },
+    { workload: longLeases },
+  ),
+  mutant(
+    'silent-link-skipped',
+    "a release doesn't follow the acquisition on a silent link",
+    { file: nodes, from: 'link.isReplying || !abandonsCopies', to: 'link.isReplying' },
+    { ...stalls, workload: longLeases },
+  ),
+  {
+    ...mutant('broken-link-forgotten', "a release isn't repeated if its link breaks later", {
+      file: lease,
+      from: 'trace.onLostCopy = repeat;',
+      to: ';',
+    }),
+    catcher: 'story',
+    story: 'a connection delivers an acquisition, and breaks before the release',
+  },
+  {
+    ...mutant('closed-link-forgotten', 'the client expects no delivery from a closed connection', {
+      file: 'src/client/routing/backlog.ts',
+      from: 'if (ageMs < deliveryMsMax)',
+      to: 'if (false)',
+    }),
+    catcher: 'story',
+    story: 'the client closes a connection, which still delivers an acquisition',
+  },
+  {
+    ...mutant(
+      'late-release-forgotten',
+      "a release isn't repeated if a resumed node has dropped it",
+      { file: link, from: ' || isUnreleased ?', to: ' ?' },
+      {
+        ...often,
+        faults: ['pause'],
+        clientFaults: ['frozen-node'],
+        workload: longLeases,
+        knobs: { shareCountMax: 3 },
+      },
+    ),
+    nodes: 3,
+  },
+  mutant(
+    'retired-link-closes-early',
+    'a link closes before another one has queued its waits',
+    { file: link, from: 'return unmoved.length === 0;', to: 'return true;' },
+    { ...often, faults: ['stuck-disk', 'pause'], clientFaults: [], workload: longLeases },
+  ),
+  mutant(
+    'moved-wait-goes-last',
+    "a repeated wait doesn't get its owner's place in the queue",
+    { file: 'src/execution/wait-queue.ts', from: 'if (twin !== undefined)', to: 'if (false)' },
+    { ...stalls, workload: longLeases },
+  ),
+  mutant(
+    'no-last-try',
+    "a caller that polls doesn't ask again at its deadline",
+    { file: acquisition, from: '            limitMsMin = replyMsMin;', to: ';' },
+    { ...calm, workload: longLeases, knobs: { asyncWaitCountMax: 2, clientPollCountMax: 1 } },
+  ),
+  mutant(
+    'election-outlives-release',
+    "a leader's release doesn't end its term",
+    {
+      file: lock,
+      from: 'resolve(onEnd(lock))',
+      to: 'onEnd(lock) ?? (this.#released || resolve())',
+    },
+    calm,
+  ),
+  mutant('call-lets-process-exit', 'only a mocked timer keeps the process alive during a call', {
+    file: nodes,
+    from: 'this.#awaitedCount += change;',
+    to: ';',
+  }),
+  mutant('idle-client-stays-alive', 'a connection keeps the process alive after the last call', {
+    file: nodes,
+    from: 'lane.keepAlive(!wasAwaited);',
+    to: 'lane.keepAlive(true);',
+  }),
+  mutant(
+    'late-holder-hidden',
+    'a holder that has outlived its lease hides that from the doctor',
+    { file: lease, from: '!this.#hasBegun && ', to: '' },
+    freezes,
+  ),
+];

@@ -1,0 +1,71 @@
+import { describe, expect, test } from 'vitest';
+import { runSeed } from '../run.ts';
+import { BlameChecker } from './blame-checker.ts';
+import { type Grant, HoldChecker } from './hold-checker.ts';
+import { WaitChecker } from './wait-checker.ts';
+
+test('a seed with the real client repeats exactly, and has no violation', async () => {
+  const run = () => runSeed({ seed: 7, nodeCount: 3, focus: 'client', trace: undefined });
+  const [first, second] = [await run(), await run()];
+  expect([first.violation, first.hash, first.counts]).toEqual([
+    undefined,
+    second.hash,
+    second.counts,
+  ]);
+  expect(first.counts.callerLocks).toBeGreaterThan(0);
+});
+
+/* The mutants in `test/mutants/client-mutants.ts` are further negative controls. */
+describe('negative control:', () => {
+  const scheduler = { nowMicros: 1_000_000 };
+  const holder = { name: 'app-1', process: { frozenUntilMicros: 0 }, isClosed: false };
+  const ignore = () => undefined;
+  const events = {
+    granted: ignore,
+    ended: ignore,
+    acquired: ignore,
+    ending: ignore,
+    released: ignore,
+  };
+  const grantOf = (owner: string, trustedMs: number): Grant => {
+    const lock = { owner, token: 1, trustedMs, signal: new AbortController().signal };
+    return { lock, holder, names: ['job'], options: { ttlMs: 1_000 } };
+  };
+
+  test("a caller trusts a lease that isn't in the log", () => {
+    const checker = new HoldChecker(scheduler, events);
+    expect(() => checker.acquired(grantOf('a', 1))).toThrow('a trusted lease is held');
+  });
+
+  test('a second caller gets the lock while the first signal is quiet', () => {
+    const checker = new HoldChecker(scheduler, events);
+    checker.acquired(grantOf('a', 0));
+    expect(() => checker.acquired(grantOf('b', 0))).toThrow('a signal aborts before');
+  });
+
+  test('a later caller passes one in the queue', () => {
+    const checker = new WaitChecker({
+      scheduler,
+      book: { versionsBetween: () => [] },
+      describeCluster: () => 'calm',
+      wasFlawlessSince: () => true,
+    });
+    const [first, second] = ['1', '2'].map((digit) => `${digit.repeat(8)}-${digit.repeat(27)}`);
+    const begin = (uuid = '') => {
+      checker.began({ caller: holder, names: ['job'], waitMs: 5_000, signal: undefined }, uuid);
+    };
+    begin(first);
+    checker.observe([{ work: { args: ['KLOCK', 'job', first] } } as never]);
+    begin(second);
+    expect(() => checker.granted('job', `app-1:${second}`)).toThrow('keep their order');
+  });
+
+  test('the doctor blames a lease that no caller has received', () => {
+    const yes = () => true;
+    const checker = new BlameChecker({ scheduler, wasFlawlessSince: yes, wasSparedSince: yes });
+    const update = { token: 1, grant: 'w1' };
+    checker.ended('job', { ...update, owner: 'a' } as never, false);
+    const note = { key: 'job', update, finding: { isOverlap: true } };
+    expect(() => checker.noted(note as never)).toThrow('the doctor blames only');
+  });
+});

@@ -1,0 +1,119 @@
+import type { OwnedHold } from '../../../src/keyspace/hold.ts';
+import { isSerious } from '../../../src/policies/doctor/finding.ts';
+import type { Note } from '../../../src/policies/doctor/note.ts';
+import type { Scheduler } from '../scheduler.ts';
+import type { SentRequest } from '../sim-socket.ts';
+import { check, couldFail } from '../violation.ts';
+import type { Hold } from './hold-checker.ts';
+
+export interface BlameCheckerOptions {
+  readonly scheduler: Pick<Scheduler, 'nowMicros'>;
+  /** Returns whether the cluster has had no fault since then. */
+  readonly wasFlawlessSince: (sinceMicros: number) => boolean;
+  /** Returns whether the application of this owner has had no fault since then. */
+  readonly wasSparedSince: (owner: string, sinceMicros: number) => boolean;
+}
+
+/** A lease that has ended in the committed log. */
+interface Ended extends OwnedHold {
+  readonly key: string;
+  readonly atMicros: number;
+  readonly isForced: boolean;
+  hasSuccessor: boolean;
+}
+
+/** A network without a fault is faster. */
+const delayMicros = 10_000;
+
+const blamesNoOther = 'the doctor blames only a holder that has outlived its lease';
+
+/** Checks the doctor's serious findings about the callers of the real client. */
+export class BlameChecker {
+  /** The holders that the doctor has rightly blamed. */
+  blamedCount = 0;
+  /** Those whose command was sent in time, but stuck in the network. No node can know that. */
+  delayedCount = 0;
+  readonly #options: BlameCheckerOptions;
+  readonly #ended: Ended[] = [];
+  /** By owner: when its caller began to release the lock; infinite if it hasn't in time. */
+  readonly #heldUntilMicros = new Map<string, number>();
+  /** The holders that were still working when another client got their lock. */
+  readonly #overlapping = new Map<Hold, Ended>();
+  readonly #delayed: SentRequest[] = [];
+  readonly #due: Ended[] = [];
+  readonly #blamedOwners = new Set<string>();
+
+  constructor(options: BlameCheckerOptions) {
+    this.#options = options;
+  }
+
+  sent(request: SentRequest): void {
+    if (request.arrivesAtMicros - request.sentAtMicros > delayMicros) this.#delayed.push(request);
+  }
+
+  granted(key: string, owner: string): void {
+    for (const each of this.#ended) each.hasSuccessor ||= each.key === key && each.owner !== owner;
+  }
+
+  ended(key: string, hold: OwnedHold, isForced: boolean): void {
+    const atMicros = this.#options.scheduler.nowMicros;
+    this.#ended.push({ ...hold, key, atMicros, isForced, hasSuccessor: false });
+  }
+
+  acquired({ lock }: Hold): void {
+    couldFail(blamesNoOther);
+    this.#heldUntilMicros.set(lock.owner, Number.POSITIVE_INFINITY);
+  }
+
+  ending(hold: Hold): void {
+    const { lock, options } = hold;
+    // A holder that has outlived its trust may as well outlive its lease.
+    if (lock.trustedMs > 0)
+      this.#heldUntilMicros.set(lock.owner, this.#options.scheduler.nowMicros);
+    const ended = this.#ended.findLast(
+      ({ owner, token }) => owner === lock.owner && token === lock.token,
+    );
+    // Another reader, or the holder of another permit, is no rival.
+    const isExclusive = options.shared === undefined && options.limit === undefined;
+    if (ended?.hasSuccessor && !ended.isForced && isExclusive && hold.state === 'released') {
+      this.#overlapping.set(hold, ended);
+    }
+  }
+
+  /** The doctor has seen the release. After a fault, it may not remember the lease. */
+  released(hold: Hold): void {
+    const ended = this.#overlapping.get(hold);
+    if (ended && this.#options.wasFlawlessSince(ended.atMicros)) this.#due.push(ended);
+  }
+
+  noted({ finding, update, key }: Note): void {
+    if (finding === undefined || !isSerious(finding)) return;
+    const ended = this.#ended.findLast((each) => {
+      return each.key === key && each.token === update?.token && each.grant === update.grant;
+    });
+    const describe = (): string => `${ended?.owner}: ${finding.message}`;
+    check(ended !== undefined, blamesNoOther, describe);
+    this.#blamedOwners.add(ended.owner);
+    if (ended.isForced) return;
+    // A caller that is frozen or cut off can outlive a lease that it has never seen. Its release,
+    // which has to cancel the wait, looks exactly like that of a holder.
+    const isTroubled = !this.#options.wasSparedSince(ended.owner, ended.atMicros);
+    const heldUntilMicros = this.#heldUntilMicros.get(ended.owner) ?? (isTroubled ? Infinity : 0);
+    if (heldUntilMicros >= ended.atMicros) {
+      this.blamedCount += 1;
+      return;
+    }
+    const wasDelayed = this.#delayed.some(({ args, sentAtMicros }) => {
+      return args.includes(ended.owner) && sentAtMicros < ended.atMicros;
+    });
+    check(wasDelayed, blamesNoOther, describe);
+    this.delayedCount += 1;
+  }
+
+  finish(): void {
+    for (const { key, owner } of this.#due) {
+      const invariant = 'the doctor blames a holder that has outlived its lease';
+      check(this.#blamedOwners.has(owner), invariant, () => `${owner} on ${key}`);
+    }
+  }
+}
