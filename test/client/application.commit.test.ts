@@ -72,7 +72,7 @@ test('a client that was first used with mocked timers reconnects later', async (
   await own.stop();
   const acquired = client.acquire('second', { ttlMs, waitMs: 60_000 });
   const again = await startServer({ port: own.port });
-  onTestFinished(() => again.stop());
+  onTestFinished(async () => void (await again.stop()));
   expect((await acquired).name).toBe('second');
 });
 
