@@ -9,7 +9,17 @@ import { type ErrorReply, ownError, type Reply } from '../resp/reply.ts';
  *
  * A library sends AUTH, SUBSCRIBE or SCRIPT LOAD once for each connection. After an error, it
  * exits, or continues without the login or the subscription, also when the cluster has recovered.
- * But every library repeats these commands on a new connection.
+ * But every library repeats these commands on a new connection. So the node closes the connection
+ * instead of replying in these cases:
+ *
+ * - AUTH, HELLO and subscriptions: the node would deny them, but its users may be outdated.
+ * - CONFIG GET, CONFIG SET and CLIENT NO-EVICT: the users may be outdated, and the client has sent
+ *   no password.
+ * - SCRIPT LOAD and SCRIPT EXISTS: the same, or the node has no cluster, reaches no leader in time,
+ *   or can't tell whether the command has run.
+ *
+ * CLUSTER, SENTINEL and the health check of StackExchange.Redis keep their errors, because
+ * libraries then ask another node.
  */
 
 /** Returns whether the connection must close instead of getting this reply. */

@@ -41,6 +41,10 @@ interface TrackingOptions {
  * gets an unneeded invalidation, which does no harm. The changes of a turn are collected, and each
  * turn sends a limited number of invalidations. Those for a client's own write don't wait: if they
  * left after the reply, the client would read its old copy.
+ *
+ * Such an invalidation still follows the reply if this node doesn't lead the key's partition, if
+ * the write is EPHEMERAL, or if the client has other commands in flight. On a busy node, it also
+ * does if the client uses BCAST, or if all keys have to be invalidated.
  */
 export class Tracking implements TrackingPort, Invalidations {
   readonly #options: TrackingOptions;

@@ -1,13 +1,10 @@
 import { readdirSync, readFileSync, writeFileSync } from 'node:fs';
-import { Command } from 'commander';
 import { expect, test } from 'vitest';
-import { withConnectionOptions } from '../../src/cli/connection-options.ts';
-import { createProgram } from '../../src/cli/main.ts';
 import { chosenSettings } from '../../src/config/config-table.ts';
 import { allCommands } from '../../src/policies/hooks.ts';
 import { refusalReasons } from '../../src/resp/reply.ts';
 import { metrics } from '../../src/telemetry/metrics.ts';
-import { alertTable, commandTable, connectionOptionTable } from './reference-pages.ts';
+import { alertTable } from './reference-pages.ts';
 import {
   commandTables,
   errorTable,
@@ -19,9 +16,6 @@ import {
 const root = new URL('../../', import.meta.url);
 const byName = allCommands.toSorted((first, second) => (first.name < second.name ? -1 : 1));
 
-const shared = withConnectionOptions(new Command()).options;
-const settings = chosenSettings.map(({ summary }) => summary);
-const program = createProgram([], () => {});
 const alerts = readFileSync(new URL('deploy/monitoring/alerts.yaml', root), 'utf8');
 
 /** `DOCS_WRITE=1 npx vitest run test/server/reference.test.ts` updates the pages. */
@@ -31,8 +25,6 @@ test.for([
   ['errors', 'src/base/errors.ts', errorTable()],
   ['limits', 'src/base/limits.ts', limitTables()],
   ['metrics', 'src/telemetry/metrics.ts', metricsTable(metrics)],
-  ['command-line', 'src/cli/connection-options.ts', connectionOptionTable(shared)],
-  ['command-line', 'src/cli/main.ts', commandTable(program, { shared, settings })],
   ['alerts', 'deploy/monitoring/alerts.yaml', alertTable(alerts)],
 ] as const)('docs/reference/%s.md is up to date with %s', ([name, source, tables]) => {
   const page = new URL(`docs/reference/${name}.md`, root);

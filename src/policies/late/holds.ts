@@ -17,6 +17,18 @@ import type { KeyChange } from '../../keyspace/key-changes.ts';
  *   a third one is dropped    new
  *
  * Holds are nested, so all holds inside a new one are new too.
+ *
+ * In four sequences, a late unlock can get LATE although Redis would run it, so the count leaks:
+ *
+ * - A reader's unlock waits on a paused node, and the same reader has entered Redisson's read lock
+ *   again and still holds it. Redisson keeps the expiry of each read hold in a separate key, and
+ *   the late unlock would delete the key of the newer hold.
+ * - A nested entry waits on the paused node together with the unlock of the outer hold. The server
+ *   can't tell which hold that unlock is meant for.
+ * - The leader has run a new entry of the thread, has lost it in a failover, and is then elected
+ *   again. It still counts that entry as newer than the unlock.
+ * - The thread's unlock waits on one paused node, the thread enters again through another node,
+ *   and the unlock of that hold is delayed too.
  */
 
 /** One hold of a field, or all holds of the hash. */
