@@ -21,6 +21,9 @@ export type ClientFaultKind = (typeof clientFaultKinds)[number] | 'frozen-node';
 
 const calmMicros = 3_000_000;
 
+/** The kernel of an idle client sends a probe after this time. */
+const keepAliveMicros = 5_000_000;
+
 /** Longer than any run. */
 const foreverMicros = 1e9;
 
@@ -35,6 +38,7 @@ export class ClientFaults {
   readonly #troubledUntilMicros = new Map<string, number>();
   /** By the name of the application and the node. */
   readonly #stalledUntilMicros = new Map<string, number>();
+  #diedAtMicros = Number.NEGATIVE_INFINITY;
 
   constructor(world: World, applications: Applications, options: ApplicationsOptions) {
     this.#world = world;
@@ -43,7 +47,11 @@ export class ClientFaults {
   }
 
   get areOver(): boolean {
-    return Math.max(0, ...this.#troubledUntilMicros.values()) < this.#world.scheduler.nowMicros;
+    const probedMicros = this.#diedAtMicros + keepAliveMicros;
+    return (
+      Math.max(probedMicros, ...this.#troubledUntilMicros.values()) <
+      this.#world.scheduler.nowMicros
+    );
   }
 
   start(): void {
@@ -72,10 +80,13 @@ export class ClientFaults {
 
   /** After a power loss, a client notices the end of its connection only when it sends. */
   nodeDied(nodeId: number): void {
-    if (this.#options.prng.oneIn(3)) return;
+    const delayMicros = this.#options.prng.oneIn(3) ? keepAliveMicros : 0;
     for (const name of this.#connections.keys()) {
-      for (const each of this.connectionsOf(name)) if (each.nodeId === nodeId) each.break();
+      for (const each of this.connectionsOf(name)) {
+        if (each.nodeId === nodeId) this.#world.scheduler.after(delayMicros, () => each.break());
+      }
     }
+    this.#diedAtMicros = this.#world.scheduler.nowMicros;
   }
 
   #next(): void {
