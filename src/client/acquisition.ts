@@ -1,3 +1,4 @@
+import { FencepostError } from '../base/errors.ts';
 import { publish } from './diagnostics.ts';
 import { ReplyError } from './errors.ts';
 import type { Confirmation, Lease } from './lease.ts';
@@ -73,7 +74,10 @@ export class Acquisition {
     } catch (failure) {
       this.#lease.giveUp(failure);
       this.throwIfCancelled();
-      if (this.#isRefused && this.#leftMs() <= 0) return { kind: 'refusal', holder: undefined };
+      // A mocked timer can end the wait although the clock hasn't moved.
+      const hasTimedOut = failure instanceof FencepostError && failure.code === 'NO_REPLY';
+      if (this.#isRefused && (hasTimedOut || this.#leftMs() <= 0))
+        return { kind: 'refusal', holder: undefined };
       throw failure;
     }
   }

@@ -55,6 +55,7 @@ export class FencepostClient {
   readonly #name: string;
   readonly #locks = new ChurnSet<Lock>();
   readonly #acquisitions = new ChurnSet<Acquisition>();
+  readonly #closer = new AbortController();
   readonly #holdsLocks = (): boolean => this.#locks.size > 0;
   readonly #forgetLock = (lock: Lock): void => void this.#locks.delete(lock);
   readonly #checkDatabase: (() => void) | undefined;
@@ -260,6 +261,7 @@ export class FencepostClient {
     const [sinceMs, reason] = [runtime.nowMs(), closedError()];
     for (const lock of this.#locks) lock.lose('closed');
     for (const acquisition of this.#acquisitions) acquisition.cancel(reason);
+    this.#closer.abort(reason);
     await this.#databases.close(sinceMs);
   }
 
@@ -273,6 +275,7 @@ export class FencepostClient {
           readTerms(name, options, { clientName: this.#name, election: { value } }),
         ),
       get: (name) => this.#get(nodes, name),
+      closed: this.#closer.signal,
       get isClosed() {
         return nodes.isClosed;
       },

@@ -40,6 +40,8 @@ const electionReaders = {
 };
 
 export interface Candidate extends Pick<FencepostClient, 'get' | 'isClosed'> {
+  /** Aborts when the client is closed. */
+  readonly closed: AbortSignal;
   acquire(name: string, options: AcquireOptions, value: string | undefined): Promise<Lock>;
 }
 
@@ -60,29 +62,7 @@ export async function elect(
         if (!signal?.aborted && !client.isClosed) throw failure;
       });
     if (lock === undefined) return;
-    const resign = () => lock.lose('closed', signal?.reason);
-    const stopListening = onAbort(signal, resign);
-    // The signal stays quiet if the leader releases its lock, or hands it over.
-    const lost = lock
-      .untilEnded()
-      .then(() => lock.signal.reason ?? new LockLostError(name, 'closed'));
-    if (signal?.aborted) resign();
-    const lead = async () => {
-      try {
-        await onElected(lock);
-      } catch (failure) {
-        // A callback that passes on `lock.signal` usually throws when the lock is lost.
-        if (lock.signal.aborted) return;
-        lock.lose('closed', failure);
-        throw failure;
-      }
-    };
-    const results = await stayAlive(() =>
-      Promise.allSettled([lead(), lost.then((reason) => onLost?.(reason))]),
-    );
-    stopListening();
-    await lock[Symbol.asyncDispose]();
-    for (const result of results) if (result.status === 'rejected') throw result.reason;
+    await serveTerm(client, lock, { onElected, onLost, signal });
     // Let another candidate take over.
     await pause(randomPauseMs(), signal);
   }
@@ -105,4 +85,65 @@ export async function* observe(
     last = leader;
     await pause(observationMs, signal);
   }
+}
+
+type Term = Pick<ElectionOptions, 'onElected'> & {
+  readonly [Name in 'onLost' | 'signal']: ElectionOptions[Name] | undefined;
+};
+
+/** Leads until the lock has ended and the callbacks have returned, and then releases the lock. */
+async function serveTerm(
+  client: Candidate,
+  lock: Lock,
+  { onElected, onLost, signal }: Term,
+): Promise<void> {
+  const resign = () => lock.lose('closed', signal?.reason);
+  const stopListening = onAbort(signal, resign);
+  // The signal stays quiet if the leader releases its lock, or hands it over.
+  const lost = lock
+    .untilEnded()
+    .then(() => lock.signal.reason ?? new LockLostError(lock.name, 'closed'));
+  if (signal?.aborted) resign();
+  const lead = async () => {
+    try {
+      await onElected(lock);
+    } catch (failure) {
+      // A callback that passes on `lock.signal` usually throws when the lock is lost.
+      if (lock.signal.aborted) return;
+      lock.lose('closed', failure);
+      throw failure;
+    }
+  };
+  // After a release, no signal tells `onElected` to return, so it must not outlast the election.
+  const term = new AbortController();
+  const abandoned = lost.then(() =>
+    untilAborted(lock.signal.aborted ? [] : [signal, client.closed], term.signal),
+  );
+  const results = await stayAlive(() =>
+    Promise.allSettled([
+      Promise.race([lead(), abandoned]),
+      lost.then((reason) => onLost?.(reason)),
+    ]),
+  );
+  stopListening();
+  term.abort();
+  await lock[Symbol.asyncDispose]();
+  for (const result of results) if (result.status === 'rejected') throw result.reason;
+}
+
+/** Resolves when one of the signals aborts. Stops listening, and never resolves, after `end`. */
+function untilAborted(
+  signals: readonly (AbortSignal | undefined)[],
+  end: AbortSignal,
+): Promise<void> {
+  return new Promise((resolve) => {
+    for (const signal of signals) {
+      if (signal?.aborted) resolve();
+      else
+        onAbort(
+          end,
+          onAbort(signal, () => resolve()),
+        );
+    }
+  });
 }

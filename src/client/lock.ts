@@ -97,8 +97,9 @@ export class Lock implements AsyncDisposable {
     if (!this.#isOver && this.trustedMs === 0) this.lose('expired');
     this.signal.throwIfAborted();
     if (this.#isOver) throw new LockLostError(this.name, 'closed');
-    this.#released = this.#passOn(transit);
-    if (!(await this.#released)) throw this.signal.reason;
+    const passed = this.#passOn(transit);
+    this.#released = passed.catch(() => false);
+    if (!(await passed)) throw this.signal.reason;
     return { name: this.name, owner: transit.options.owner };
   }
 

@@ -40,8 +40,8 @@ export const runtime: Runtime = {
   uuid: () => randomUUID(),
   after,
   afterMockable: (ms, action) => new NodeTimer(globalThis, ms, action),
-  afterPoll,
-  afterMicrotasks: (action) => nextTick(action),
+  afterPoll: (action) => runOnce(atLoad.setImmediate, setImmediate, action),
+  afterMicrotasks: (action) => runOnce(atLoad.nextTick, process.nextTick, action),
   onExit,
 };
 
@@ -55,9 +55,8 @@ const atLoad = {
   setTimeout: timers.setTimeout,
   clearTimeout: timers.clearTimeout,
   setImmediate: timers.setImmediate,
+  nextTick: process.nextTick,
 };
-
-const { nextTick } = process;
 
 class NodeTimer implements Timer {
   readonly #handle: NodeJS.Timeout;
@@ -87,10 +86,12 @@ class NodeTimer implements Timer {
 
 function after(ms: number, action: () => void): Timer {
   if (setTimeout === atLoad.setTimeout) return new NodeTimer(atLoad, ms, action);
-  const fire = (): void => {
-    pair.cancel();
+  // The other timer is only disarmed. If its mock has been reset since, `node:test` would clear
+  // one of the application's timers instead.
+  const fire = once(() => {
+    pair.unref();
     action();
-  };
+  });
   const both = [new NodeTimer(atLoad, ms, fire), new NodeTimer(globalThis, ms, fire)];
   const forBoth = (method: keyof Timer) => (): Timer => {
     for (const timer of both) timer[method]();
@@ -100,21 +101,28 @@ function after(ms: number, action: () => void): Timer {
   return pair;
 }
 
-function afterPoll(action: () => void): void {
-  if (setImmediate === atLoad.setImmediate) return void setImmediate(action);
-  let hasRun = false;
-  for (const schedule of [atLoad.setImmediate, setImmediate]) {
-    schedule(() => {
-      if (hasRun) return;
-      hasRun = true;
-      action();
-    });
-  }
+type Schedule = (action: () => void) => unknown;
+
+function runOnce(first: Schedule, second: Schedule, action: () => void): void {
+  if (first === second) return void first(action);
+  const run = once(action);
+  first(run);
+  second(run);
 }
 
-/** Node.js would warn about a leak if the application already has ten listeners. */
+function once(action: () => void): () => void {
+  let hasRun = false;
+  return () => {
+    if (hasRun) return;
+    hasRun = true;
+    action();
+  };
+}
+
+/** Node.js would warn about a leak if the application already has as many listeners as it may. */
 function onExit(action: () => void): () => void {
   const countMax = process.getMaxListeners();
-  process.setMaxListeners(0).on('exit', action).setMaxListeners(countMax);
+  if (countMax === 0 || process.listenerCount('exit') < countMax) process.on('exit', action);
+  else process.setMaxListeners(0).on('exit', action).setMaxListeners(countMax);
   return () => void process.off('exit', action);
 }

@@ -52,6 +52,15 @@ describe.for([
       if (await locks.tryAcquire(key, { ttlMs, waitMs: 200 })) return`,
     ],
     [
+      'a tick ends a wait',
+      `await locks.acquire(key, { ttlMs });
+      const second = locks.tryAcquire(key, { ttlMs, waitMs: 60_000 });
+      while ((await locks.get(key)).waiters === 0);
+      mock.timers.tick(60_001);
+      mock.timers.tick(1);
+      if (await second) return`,
+    ],
+    [
       'a waiter gets the lock',
       `const first = await locks.acquire(key, { ttlMs });
       const second = locks.acquire(key, { ttlMs, waitMs: ttlMs });
@@ -61,6 +70,32 @@ describe.for([
   ])('%s', async ([, code]) => {
     expect(await run(`${start} ${code}`)).toBe('finished\n');
   });
+});
+
+test("a mock that was reset and enabled again keeps the application's timers", async () => {
+  const code = `
+    const [locks, realTimeout] = [load(), setTimeout];
+    mock.timers.enable({ apis: ['setTimeout'] });
+    await locks.using(key, { ttlMs }, () => {});
+    mock.timers.reset();
+    mock.timers.enable({ apis: ['setTimeout'] });
+    let count = 0;
+    for (const ms of [1, 2, 3, 4, 5]) setTimeout(() => (count += 1), ms);
+    await new Promise((resolve) => realTimeout(resolve, 300));
+    mock.timers.tick(5);
+    console.log(count)`;
+  expect(await run(code)).toBe('5\nfinished\n');
+});
+
+test('a waiter gets the lock if the client was loaded while nextTick was mocked', async () => {
+  const code = `
+    const { nextTick } = process;
+    process.nextTick = () => {};
+    const locks = load();
+    process.nextTick = nextTick;
+    const first = await locks.acquire(key, { ttlMs });
+    await Promise.all([locks.acquire(key, { ttlMs, waitMs: ttlMs }), first.release()])`;
+  expect(await run(code)).toBe('finished\n');
 });
 
 test('a client that was first used with mocked timers reconnects later', async () => {

@@ -125,6 +125,9 @@ describe('handOver', () => {
     await scene.wait(950);
     expect(lock.signal.reason).toMatchObject({ reason: 'unconfirmed' });
     await expect(handover).rejects.toBe(lock.signal.reason);
+    scene.cluster.leader.process?.resume();
+    await scene.wait(2_000);
+    expect([scene.heldKeys, await lock.release()]).toEqual([[], false]);
   });
 
   test('is no Redlock list, although it is repeated through several nodes', async () => {
@@ -268,4 +271,13 @@ test.for(['release', 'handOver'] as const)('a leader runs again after %s', async
   await scene.finish(election);
   expect(events.filter((event) => event !== false)).toEqual(['elected', 'lost', 'elected', 'lost']);
   expect([events.includes(false), app.process.handles.size]).toEqual([true, 0]);
+});
+
+test('an election ends although its leader has released the lock, and never returns', async () => {
+  const { scene, app } = await start(1);
+  const onElected = (lock: Lock) => new Promise(() => lock.release());
+  const election = scene.begin(app, (client) => client.elect('leader', { onElected }));
+  await scene.wait(1_000);
+  await scene.run(app, (client) => client.close());
+  expect([await scene.finish(election), app.process.handles.size]).toEqual([undefined, 0]);
 });

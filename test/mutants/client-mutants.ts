@@ -63,6 +63,16 @@ export const clientMutants: readonly Mutant[] = [
     },
     calm,
   ),
+  mutant(
+    'failed-handover-kept',
+    "a failed handover doesn't release the lock in transit",
+    { file: lock, from: 'of [this.#lease, transit]', to: 'of [this.#lease]' },
+    {
+      ...stalls,
+      clientFaults: ['stalled-route'],
+      workload: { ttlsMs: [600, 600_000], batchCountMax: 0, thinkMs: 100 },
+    },
+  ),
   mutant('release-aborts', 'the signal aborts after a release', {
     file: lock,
     from: 'const wasHeld = await this.#lease.release();',

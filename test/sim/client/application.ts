@@ -165,7 +165,7 @@ export class Application {
     const ttlMs = this.#prng.oneIn(4) ? 2 * longMs : drawTtlMs(this.#prng, workload);
     holds.handingOver(hold);
     const handover = await this.#call('handOver', hold.lock.handOver({ ttlMs }));
-    holds.handedOver(hold, handover !== undefined);
+    holds.handedOver(hold, handover);
     if (handover === undefined) await this.#hold(hold, 1_500);
     else post(handover);
   }

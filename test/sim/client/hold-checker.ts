@@ -1,7 +1,7 @@
 import { findMinimumHoldMs } from '../../../src/base/minimum-hold.ts';
 import type { Lock } from '../../../src/client/lock.ts';
 import { isInTransit } from '../../../src/client/owners.ts';
-import type { AcquireOptions } from '../../../src/client/terms.ts';
+import type { AcquireOptions, Handover } from '../../../src/client/terms.ts';
 import {
   type AppliedEffect,
   isKeyEffect,
@@ -60,6 +60,8 @@ export class HoldChecker {
   /** By key: the clock of the last entry that has changed it. */
   readonly #clocks = new Map<string, LogClock>();
   readonly #forcedOwners = new Set<string>();
+  /** The owners that a caller has got, with a lock or from `handOver`. */
+  readonly #receivedOwners = new Set<string>();
   readonly #replacedOwners = new Set<string>();
   readonly #events: HoldEvents;
 
@@ -73,6 +75,7 @@ export class HoldChecker {
     const hold = { ...grant, state: 'held' } as Hold;
     const { lock, names } = hold;
     this.acquiredCount += 1;
+    this.#receivedOwners.add(lock.owner);
     this.#checkTrust(hold);
     for (const key of names) {
       const others = this.#holds.get(key) ?? new Set();
@@ -94,9 +97,10 @@ export class HoldChecker {
     this.#events.ending(hold);
   }
 
-  handedOver(hold: Hold, hasSucceeded: boolean): void {
-    hold.state = hasSucceeded ? 'handed-over' : 'held';
-    if (!hasSucceeded) return;
+  handedOver(hold: Hold, handover: Handover | undefined): void {
+    hold.state = handover === undefined ? 'held' : 'handed-over';
+    if (handover === undefined) return;
+    this.#receivedOwners.add(handover.owner);
     this.handedOverCount += 1;
     check(!hold.lock.signal.aborted, staysQuiet, () => `${hold.lock.owner} has handed over`);
     this.#forget(hold);
@@ -148,7 +152,7 @@ export class HoldChecker {
       for (const { owner } of holds) {
         const holder = holders.find(({ name }) => owner.startsWith(`${name}:`));
         if (holder === undefined) continue;
-        const excuse = findExcuse(owner, holder);
+        const excuse = findExcuse(owner, holder, this.#receivedOwners.has(owner));
         check(excuse !== undefined, hasHolder, () => `${key} is held by ${owner}`);
         this.leftCounts.set(excuse, (this.leftCounts.get(excuse) ?? 0) + 1);
       }
@@ -211,9 +215,9 @@ function missingIn(
   return others.filter(({ owner }) => !holds.some((hold) => hold.owner === owner));
 }
 
-function findExcuse(owner: string, { isClosed }: Holder): Excuse | undefined {
-  if (isInTransit(owner)) return 'in-transit';
-  if (findMinimumHoldMs(owner) !== undefined) return 'minimum-hold';
+function findExcuse(owner: string, { isClosed }: Holder, wasReceived: boolean): Excuse | undefined {
+  if (wasReceived && isInTransit(owner)) return 'in-transit';
+  if (wasReceived && findMinimumHoldMs(owner) !== undefined) return 'minimum-hold';
   if (owner.endsWith(':chosen')) return 'chosen';
   return isClosed ? 'closed' : undefined;
 }
