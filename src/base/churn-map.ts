@@ -71,6 +71,10 @@ export class ChurnSet<Item> implements Iterable<Item> {
     return this.#map.size;
   }
 
+  has(item: Item): boolean {
+    return this.#map.has(item);
+  }
+
   add(item: Item): void {
     this.#map.set(item, true);
   }

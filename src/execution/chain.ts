@@ -14,6 +14,8 @@ export type Obstacle =
   | 'order'
   /** Room for a large request or reply. */
   | 'room'
+  /** Its turn among the waits that return to a queue. Such a chain is in no backlog. */
+  | 'return'
   /** A leader that can run it. Only this time counts towards its deadline. */
   | 'leader';
 
@@ -116,6 +118,12 @@ export abstract class Chain implements Worker {
     }
   }
 
+  /** Starts a request that has been queued for long on purpose, so its age holds no expiry back. */
+  restart(request: Request): void {
+    request.arrivalMicros = this.chainSet.turn.nowMicros;
+    this.advance();
+  }
+
   /** Checks again, later in this turn, whether the next request may start. */
   wake(): void {
     if (this.#next !== undefined) this.#waitFor('turn');
@@ -160,7 +168,7 @@ export abstract class Chain implements Worker {
   protected setObstacle(obstacle: Obstacle | undefined): void {
     if (obstacle === this.#obstacle) return;
     this.#obstacle = obstacle;
-    if (obstacle === undefined) this.chainSet.backlog.delete(this);
+    if (obstacle === undefined || obstacle === 'return') this.chainSet.backlog.delete(this);
     else this.chainSet.backlog.add(this);
   }
 

@@ -1,6 +1,6 @@
 import { AssertionError, assert } from '../base/errors.ts';
 import type { CommandTable, PartitionCommand } from '../commands/command.ts';
-import { bytesOfWork, type Ticket, type Work } from '../commands/connection/work.ts';
+import { bytesOfWork, NEW_TICKET, type Ticket, type Work } from '../commands/connection/work.ts';
 import type { FailedCall } from '../commands/context.ts';
 import type { ReceiptOrder } from '../partition/receipts.ts';
 import type { Loss, Waiter } from '../partition/waiter.ts';
@@ -190,6 +190,11 @@ export class Request implements Waiter {
   /** Set if the command may wait for its keys. It is `NEW_TICKET` until a leader has parked it. */
   get ticket(): Ticket | undefined {
     return this.#ticket;
+  }
+
+  /** Whether a leader has given it a place in its queue. */
+  get hasTicket(): boolean {
+    return this.#ticket !== undefined && this.#ticket.term !== NEW_TICKET.term;
   }
 
   get wait(): ClientWait {

@@ -28,6 +28,10 @@ export type WaitingRequest = Request & {
   readonly ticket: Ticket;
 };
 
+export function isWaiting(request: Request): request is WaitingRequest {
+  return request.mayWait && request.command !== undefined && request.work.kind === 'command';
+}
+
 /** A request and the queues that contain it: one for each key that it waits for. */
 interface Place {
   readonly request: WaitingRequest;
@@ -139,10 +143,11 @@ export class WaitQueue {
     return { term: this.#term, sequence: this.#lastSequence, sinceMs };
   }
 
-  /** Returns false if too many requests already wait. */
+  /** Returns false if too many requests already wait. One that returns has kept its room. */
   hasRoomFor(request: WaitingRequest): boolean {
     // The client's node sends a request again if it may have been lost.
     this.#drop(request.work.requestId);
+    if (request.hasTicket) return true;
     const isFull = (key: ByteString): boolean =>
       (this.find(request.work.db, key)?.places.size ?? 0) >= limits.waitingPerKeyMax;
     return this.size < limits.waitingCountMax && !keysOfWait(request).some(isFull);
@@ -471,7 +476,7 @@ export class WaitQueue {
 /** Checking a request can take up to ten microseconds, if it waits for many keys. */
 const movesPerClockRead = 64;
 
-function keysOfWait({ command, work }: WaitingRequest): readonly ByteString[] {
+export function keysOfWait({ command, work }: WaitingRequest): readonly ByteString[] {
   return command.wait?.keysOf?.(work.args) ?? keysOf(command, work.args) ?? [];
 }
 
@@ -541,6 +546,6 @@ function comparePlaces(one: Place, other: Place): number {
   return compareTickets(one.request.ticket, other.request.ticket) || one.arrival - other.arrival;
 }
 
-function compareTickets(one: Ticket, other: Ticket): number {
+export function compareTickets(one: Ticket, other: Ticket): number {
   return one.term - other.term || one.sequence - other.sequence;
 }

@@ -3,7 +3,7 @@ import { assert } from '../base/errors.ts';
 import { limits } from '../base/limits.ts';
 import { Attempt } from '../commands/attempt.ts';
 import { keysOf } from '../commands/command.ts';
-import { commandsOf, NEW_TICKET, type Work } from '../commands/connection/work.ts';
+import { commandsOf, type Work } from '../commands/connection/work.ts';
 import { timeLimitReply } from '../commands/context.ts';
 import { findOwnerOfRequest } from '../keyspace/holders.ts';
 import { ownError, type Reply } from '../resp/reply.ts';
@@ -12,7 +12,7 @@ import type { Worker } from '../scheduler/work-queue.ts';
 import { type Containment, isBug } from './containment.ts';
 import type { PartitionContext, PartitionMap } from './partition-map.ts';
 import type { Request } from './request.ts';
-import type { KeyQueue, WaitingRequest } from './wait-queue.ts';
+import { isWaiting, type KeyQueue, type WaitingRequest } from './wait-queue.ts';
 
 export interface WaitingOptions {
   readonly partitions: PartitionMap;
@@ -28,7 +28,7 @@ export interface WaitingOptions {
 const TOO_MANY_WAITING = ownError(
   'count',
   `ERR too many clients are waiting: the maximum is ${limits.waitingPerKeyMax} per key and ` +
-    `${limits.waitingCountMax} per partition`,
+    `${limits.waitingCountMax} per partition; try again later`,
 );
 
 /**
@@ -67,8 +67,7 @@ export class Waiting {
       request.finish(refusal);
       return true;
     }
-    const { ticket } = request;
-    request.park(ticket.term === NEW_TICKET.term ? queue.ticketFor(request) : ticket, reply);
+    request.park(request.hasTicket ? request.ticket : queue.ticketFor(request), reply);
     queue.add(request);
     return true;
   }
@@ -207,8 +206,4 @@ export class Waiting {
 
 function isStandby({ command, work }: WaitingRequest): boolean {
   return isCandidate(command.wait?.ownerOf?.(work.args));
-}
-
-function isWaiting(request: Request): request is WaitingRequest {
-  return request.mayWait && request.command !== undefined && request.work.kind === 'command';
 }

@@ -1,76 +1,39 @@
 import type { ByteString } from '../base/byte-string.ts';
-import { ChurnMap } from '../base/churn-map.ts';
+import { ChurnMap, ChurnSet } from '../base/churn-map.ts';
+import type { Deadlines } from '../base/deadlines.ts';
+import { assert } from '../base/errors.ts';
 import { limits } from '../base/limits.ts';
-import type { PartitionCommand } from '../commands/command.ts';
-import { bytesOfWork, type CommandWork } from '../commands/connection/work.ts';
-import type { AsyncCall, OwnedLocks } from '../commands/locks/async-waits.ts';
+import { timing } from '../base/timing.ts';
+import { NEW_TICKET, type Ticket } from '../commands/connection/work.ts';
+import type { OwnedLocks } from '../commands/locks/async-waits.ts';
 import { Request } from '../execution/request.ts';
 import type { WaitClock } from '../partition/log-clock.ts';
-import {
-  array,
-  error,
-  integer,
-  NULL,
-  NULL_ARRAY,
-  ownError,
-  QUEUED,
-  type Reply,
-} from '../resp/reply.ts';
+import { array, error, integer, ownError, QUEUED, type Reply } from '../resp/reply.ts';
 import type { Turn } from '../scheduler/turn.ts';
 import type { Worker } from '../scheduler/work-queue.ts';
-import type { ClientWaits } from './client-waits.ts';
+import {
+  type AsyncWait,
+  bytesOf,
+  isCounted,
+  isTimeout,
+  needsRoom,
+  nilOf,
+  placeOf,
+  type WaitOrder,
+  type WaitState,
+} from './async-wait.ts';
+import { type ClientWaits, mayHaveLocks } from './client-waits.ts';
 import type { ForwardQueue } from './forward-queue.ts';
 import type { Share } from './share.ts';
-
-/*
- * The life cycle of `KLOCK … WAIT ms ASYNC id`:
- *
- *   trying    → over       it has got the lock or an error, which is the command's reply
- *             → joining    the lock is taken
- *   joining   → over       the same, before a leader has parked it
- *             → queued     a leader has parked it, and the command's reply is `QUEUED`
- *   queued    → finished   it has its result
- *   finished  → over       the reply to `KPOLL` contains that result
- *
- * From `joining` on, it is an ordinary wait in a chain of its own, so the connection's later
- * commands pass it. Its first run must keep the connection's order, though. So unless it can run at
- * once, it is first `trying`: it runs in the connection's chain, without being allowed to wait.
- *
- * Of two plain waits for one key, the second can't have the lock before the first. So while the
- * first is `trying`, the second only passes through the chain, joins after it, and replies
- * `QUEUED`. Other waits keep their first run, because both may get the lock at once.
- */
-type WaitState = 'trying' | 'joining' | 'queued' | 'finished' | 'over';
 
 export interface AsyncWaitsOptions {
   readonly waits: ClientWaits;
   readonly turn: Turn;
   readonly clock: WaitClock;
-  /** The connections of the node that hold a reply back. The router calls their `tick`. */
-  readonly holding: Set<AsyncWaits>;
+  /** When the connections of the node have something to do. The router calls their `ring`. */
+  readonly alarms: Deadlines<AsyncWaits>;
+  readonly nextRequestId: () => ByteString;
   readonly submit: (queue: ForwardQueue, request: Request, share: Share | undefined) => void;
-}
-
-export interface WaitOrder {
-  readonly call: AsyncCall;
-  readonly command: PartitionCommand;
-  readonly work: CommandWork;
-  readonly queue: ForwardQueue;
-}
-
-interface AsyncWait extends WaitOrder {
-  state: WaitState;
-  /** When it arrived, by the clock of `Turn`. */
-  readonly sinceMs: number;
-  /** Whether it has no first run, because an earlier wait for its key is `trying`. */
-  isBehind: boolean;
-  /** Has the command's own reply. */
-  readonly answer: Request;
-  /** The run in the connection's chain, or the wait that has followed it. */
-  request: Request;
-  /** Set if it must not join the queue. This is its reply if the lock is taken. */
-  refusal: Reply | undefined;
-  result: Reply;
 }
 
 const TOO_MANY_WAITS = ownError(
@@ -81,11 +44,15 @@ const TOO_MANY_WAITS = ownError(
 
 const ALREADY_WAITING = error('ERR this connection already waits for the lock with this owner');
 
-/** The memory that a wait takes on this node, in addition to its arguments. */
-const waitBytes = 1_000;
-
-/** A client's timer starts before its wait arrives, so the wait can seem this much too short. */
-const earlyTimeout = { msMax: 250, fractionMax: 0.2 };
+/** Why a node ends all waits of a connection. Only a timeout or a release gives the result nil. */
+const endings = {
+  closing: error('TRYAGAIN the connection is closing, so the wait has ended; wait on a new one'),
+  login: error('TRYAGAIN the connection has logged in again, so the wait has ended; wait again'),
+  revoked: error(
+    'NOAUTH the connection has lost its login, so the wait has ended; ' +
+      "don't wait again without a new login",
+  ),
+} as const;
 
 /** The waits of one connection that don't block it (design/forwarding.md). */
 export class AsyncWaits {
@@ -102,13 +69,22 @@ export class AsyncWaits {
   /** The number and size of the waits from `joining` to `finished`. */
   #count = 0;
   #bytes = 0;
-  /** Cancelled requests whose leaders don't know that yet. */
+  /** The waits that are in a queue or may have their locks, the oldest first. */
+  readonly #active = new ChurnSet<AsyncWait>();
+  /** The waits that were passed over, the oldest last. A release may have cancelled some. */
+  readonly #passed: AsyncWait[] = [];
+  /** When the client last sent something, or the node last owed it a reply. */
+  #heardMs: number;
+  #isSilent = false;
+  /** Cancelled requests whose leaders don't know that yet, and how many aren't confirmed. */
   readonly #withdrawn: Request[] = [];
-  readonly #withdrawal: Worker = { isQueued: false, work: () => this.#withdrawSome() };
+  #unconfirmedCount = 0;
+  readonly #worker: Worker = { isQueued: false, work: () => this.#work() };
 
   constructor(share: Share, options: AsyncWaitsOptions) {
     this.#share = share;
     this.#options = options;
+    this.#heardMs = options.clock.nowMs;
   }
 
   get count(): number {
@@ -130,6 +106,8 @@ export class AsyncWaits {
       command,
       work,
       queue,
+      keyCount: call.keys.length,
+      holder: this,
       state: 'trying',
       sinceMs: this.#options.turn.nowMs,
       isBehind: false,
@@ -156,14 +134,24 @@ export class AsyncWaits {
   poll(): Request {
     const request = new Request();
     this.#poll = { request, sinceMs: this.#options.clock.nowMs };
-    this.#options.holding.add(this);
     if (this.#finished.length > 0) this.answerPoll();
+    else this.#ringAfter(limits.heldReplyMs);
     return request;
   }
 
+  /** Called whenever the client has sent something. */
+  noteInput(): void {
+    this.#heardMs = this.#options.clock.nowMs;
+    if (!this.#isSilent) return;
+    this.#isSilent = false;
+    this.#options.turn.enqueue(this.#worker);
+    this.#ringAfter(limits.silentConnectionMs);
+  }
+
   /** Called at the end of a turn, so that all results of a commit share one reply. */
-  maybeAnswerPoll(): void {
+  beforeFlush(): void {
     if (this.#finished.length > 0) this.answerPoll();
+    if (this.#share.isExcused()) this.#heardMs = this.#options.clock.nowMs;
   }
 
   answerPoll(): void {
@@ -171,7 +159,7 @@ export class AsyncWaits {
     if (request === undefined) return;
     this.#poll = undefined;
     const waits = this.#finished.splice(0, limits.polledWaitCountMax);
-    for (const wait of waits) this.#remove(wait);
+    for (const wait of waits) this.#enter(wait, 'over');
     request.onDiscard = () => {
       for (const wait of waits) this.#withdrawLater(wait);
     };
@@ -190,27 +178,43 @@ export class AsyncWaits {
       if (isTimeout(wait, this.#options.turn.nowMs)) {
         wait.queue.context.keyspace.history.counts.timeoutCount += 1;
       }
-      this.#cancel(wait);
-      if (hasJoined) this.#withdraw(wait.request, this.#share);
+      this.#cancel(wait, nilOf(wait.command));
+      if (hasJoined) this.#options.waits.withdraw(wait.request, this.#share);
     }
   }
 
-  /** Cancels all waits whose results aren't part of a reply yet. */
-  cancelAll(): void {
+  /** Ends all waits whose results aren't part of a reply yet. */
+  endAll(reason: keyof typeof endings): void {
     const byPlace = [...this.#byOwner].flatMap(([, places]) => [...places.values()]);
     for (const wait of new Set(byPlace)) {
-      if (wait.state !== 'trying') this.#withdrawLater(wait);
-      this.#cancel(wait);
+      const { state } = wait;
+      if (state === 'finished' && !this.#active.has(wait)) continue;
+      if (state !== 'trying' && state !== 'passed') this.#withdrawLater(wait);
+      this.#cancel(wait, endings[reason]);
     }
     this.answerPoll();
   }
 
-  /** Gives the replies that have been held back for too long, because later ones wait for them. */
-  tick(): void {
-    const dueMs = this.#options.clock.nowMs - limits.heldReplyMs;
-    for (const [wait, sinceMs] of [...this.#joining]) if (sinceMs <= dueMs) this.#confirm(wait);
-    if (this.#poll !== undefined && this.#poll.sinceMs <= dueMs) this.answerPoll();
-    if (this.#poll === undefined && this.#joining.size === 0) this.#options.holding.delete(this);
+  /** Gives the replies that have been held back for too long, and notices a silent client. */
+  ring(): void {
+    const { nowMs } = this.#options.clock;
+    for (const [wait, sinceMs] of [...this.#joining]) {
+      if (sinceMs + limits.heldReplyMs <= nowMs) this.#confirm(wait);
+      else this.#ringAfter(limits.heldReplyMs, sinceMs);
+    }
+    const polledMs = this.#poll?.sinceMs ?? Number.POSITIVE_INFINITY;
+    if (polledMs + limits.heldReplyMs <= nowMs) this.answerPoll();
+    else this.#ringAfter(limits.heldReplyMs, polledMs);
+    if (this.#isSilent || this.#active.size + this.#passed.length === 0) return;
+    if (this.#share.isExcused()) this.#heardMs = nowMs;
+    // The clock shows the time of the last tick, so the client was heard up to a tick later.
+    const silentMs = limits.silentConnectionMs + timing.tickMs;
+    if (this.#heardMs + silentMs <= nowMs) this.#passOver();
+    else this.#ringAfter(silentMs, this.#heardMs);
+  }
+
+  #ringAfter(ms: number, sinceMs = this.#options.clock.nowMs): void {
+    this.#options.alarms.add(this, sinceMs + ms);
   }
 
   #try(wait: AsyncWait): void {
@@ -235,29 +239,32 @@ export class AsyncWaits {
     if (this.#trying.get(place) === wait) this.#trying.delete(place);
   }
 
-  #findRefusal({ refusal }: AsyncWait): Reply | undefined {
+  #findRefusal(wait: AsyncWait): Reply | undefined {
     const isFull = this.#count >= limits.asyncWaitCountMax || this.#bytes > limits.waitingBytesMax;
-    return refusal ?? (isFull ? TOO_MANY_WAITS : undefined);
+    return wait.refusal ?? (isFull ? TOO_MANY_WAITS : this.#options.waits.room.findRefusal(wait));
   }
 
   #join(wait: AsyncWait): void {
-    const { waits, clock, turn, holding, submit } = this.#options;
-    const { request } = wait;
-    wait.state = 'joining';
-    this.#count += 1;
-    this.#bytes += bytesOf(wait);
-    this.#joining.set(wait, clock.nowMs);
-    holding.add(this);
+    this.#enter(wait, 'joining');
+    this.#ringAfter(limits.heldReplyMs);
+    this.#submit(wait, NEW_TICKET, undefined);
+  }
+
+  #submit(wait: AsyncWait, ticket: Ticket, endMs: number | undefined): void {
+    const { waits, turn, submit } = this.#options;
+    const { request, call } = wait;
     request.delay.earliestMs = turn.nowMs;
-    request.onDone((reply) => this.#finish(wait, reply));
-    waits.add(request, wait.call.waitMs, () => this.#confirm(wait));
-    if (!request.isDone) submit(wait.queue, request, undefined);
+    request.onDone((reply) => {
+      // A wait that was passed over gets its result only from its next request.
+      if (wait.request === request && wait.state !== 'passed') this.#finish(wait, reply);
+    });
+    waits.watch(request, { ms: call.waitMs, endMs, ticket, onParked: () => this.#confirm(wait) });
+    submit(wait.queue, request, undefined);
   }
 
   #confirm(wait: AsyncWait): void {
     if (wait.state !== 'joining') return;
-    this.#joining.delete(wait);
-    wait.state = 'queued';
+    this.#enter(wait, 'queued');
     wait.answer.finish(QUEUED);
   }
 
@@ -266,66 +273,107 @@ export class AsyncWaits {
     wait.result = result;
     // Later commands may have passed it, which only `QUEUED` allows.
     if (wait.isBehind) this.#confirm(wait);
-    if (wait.state === 'queued') {
-      wait.state = 'finished';
+    if (wait.state === 'queued' || wait.state === 'passed') {
+      this.#enter(wait, 'finished');
+      if (!mayHaveLocks(wait.request)) this.#active.delete(wait);
       this.#finished.push(wait);
       this.#share.noteResult();
     } else {
-      this.#remove(wait);
+      this.#enter(wait, 'over');
       wait.answer.finish(result);
     }
   }
 
-  /** The wait's result becomes nil. A run in the connection's chain keeps its token, though. */
-  #cancel(wait: AsyncWait): void {
-    const nil = nilOf(wait.command);
+  /** Replaces the wait's result. A run in the connection's chain keeps its token, though. */
+  #cancel(wait: AsyncWait, result: Reply): void {
     this.#unindex(wait);
     this.#endTry(wait);
-    wait.refusal = nil;
-    wait.result = nil;
-    if (wait.state !== 'trying') this.#finish(wait, nil);
+    wait.refusal = result;
+    wait.result = result;
+    if (wait.state !== 'trying') this.#finish(wait, result);
+    this.#active.delete(wait);
   }
 
-  #remove(wait: AsyncWait): void {
-    this.#unindex(wait);
-    this.#joining.delete(wait);
-    if (wait.state !== 'trying') {
-      this.#count -= 1;
-      this.#bytes -= bytesOf(wait);
-    }
-    wait.state = 'over';
+  /** Changes the state, and with it all counts. */
+  #enter(wait: AsyncWait, state: WaitState): void {
+    const from = wait.state;
+    wait.state = state;
+    const change = Number(isCounted(state)) - Number(isCounted(from));
+    this.#count += change;
+    this.#bytes += change * bytesOf(wait);
+    assert(
+      this.#count > 0 || this.#bytes === 0,
+      'a connection without waits has no bytes for them',
+    );
+    const { waits, clock } = this.#options;
+    if (needsRoom(state) !== needsRoom(from)) waits.room.change(wait, needsRoom(state) ? 1 : -1);
+    if (from === 'joining') this.#joining.delete(wait);
+    if (state === 'joining') this.#joining.set(wait, clock.nowMs);
+    else if (state === 'queued') this.#active.add(wait);
+    if (state === 'passed' || state === 'over') this.#active.delete(wait);
+    if (state === 'over') this.#unindex(wait);
   }
 
-  /** A first run may still fail for lack of a leader. Its end would then stay queued in vain. */
-  #discard(wait: AsyncWait): void {
-    if (wait.state !== 'trying') return this.#withdrawLater(wait);
-    wait.request.addStep((reply, next) => {
+  #passOver(): void {
+    this.#isSilent = true;
+    const waits = [...this.#active];
+    for (const wait of waits) {
+      this.#enter(wait, 'passed');
       this.#withdrawLater(wait);
-      next(reply);
-    });
+    }
+    for (const wait of waits.reverse()) this.#passed.push(wait);
+    this.#finished = this.#finished.filter(({ state }) => state === 'finished');
+  }
+
+  #discard(wait: AsyncWait): void {
+    if (wait.state === 'trying') this.#options.waits.withdrawAfterRun(wait.request);
+    else this.#withdrawLater(wait);
   }
 
   #withdrawLater({ request }: AsyncWait): void {
     this.#withdrawn.push(request);
-    this.#options.turn.enqueue(this.#withdrawal);
+    this.#unconfirmedCount += 1;
+    this.#options.turn.enqueue(this.#worker);
+  }
+
+  /** Withdraws requests or lets waits return, for one turn. */
+  #work(): void {
+    const { turn } = this.#options;
+    for (let left = turn.quota; left > 0 && !turn.isOver; left -= 1) {
+      if (!this.#withdrawOne() && !this.#returnOne()) return;
+      turn.readClock();
+    }
+    turn.enqueue(this.#worker);
   }
 
   /** Begins with the last wait, so that a released lock doesn't pass through all the others. */
-  #withdrawSome(): void {
-    const { turn } = this.#options;
-    for (let left = turn.quota; left > 0 && !turn.isOver; left -= 1) {
-      const request = this.#withdrawn.pop();
-      if (request === undefined) return;
-      this.#withdraw(request, undefined);
-      turn.readClock();
-    }
-    turn.enqueue(this.#withdrawal);
+  #withdrawOne(): boolean {
+    const { waits, turn } = this.#options;
+    const request = this.#withdrawn.pop();
+    if (request === undefined) return false;
+    waits.withdraw(request, undefined, () => {
+      this.#unconfirmedCount -= 1;
+      if (this.#unconfirmedCount === 0 && this.#passed.length > 0) turn.enqueue(this.#worker);
+    });
+    return true;
   }
 
-  #withdraw(request: Request, share: Share | undefined): void {
-    const { waits } = this.#options;
-    if (request.mayWait && !request.isAnswered) waits.cancel(request, share);
-    else if (mayHaveLocks(request)) waits.revoke(request, share);
+  /**
+   * A wait returns only after its old request has ended. Otherwise, it could meet the old grant and
+   * take it for a lease that its owner already had, which no later withdrawal would release.
+   */
+  #returnOne(): boolean {
+    const mayReturn = !this.#isSilent && this.#unconfirmedCount === 0;
+    const wait = mayReturn ? this.#passed.pop() : undefined;
+    if (wait?.state !== 'passed') return wait !== undefined;
+    const { ticket = NEW_TICKET, wait: terms } = wait.request;
+    wait.request = new Request(
+      { ...wait.work, requestId: this.#options.nextRequestId() },
+      wait.command,
+    );
+    this.#enter(wait, 'queued');
+    this.#submit(wait, ticket, terms.endMs);
+    return true;
   }
 
   #find(owner: ByteString, db: number, key: ByteString): AsyncWait | undefined {
@@ -344,33 +392,4 @@ export class AsyncWaits {
     for (const key of call.keys) places?.delete(placeOf(work.db, key));
     if (places?.size === 0) this.#byOwner.delete(call.owner);
   }
-}
-
-/**
- * Guesses whether a wait is being cancelled because its caller's time is over. A client with a
- * timer of its own cancels just before this node would end the wait, so no leader counts it.
- */
-function isTimeout({ state, request, call, sinceMs }: AsyncWait, nowMs: number): boolean {
-  if (state !== 'joining' && state !== 'queued') return false;
-  // This node has already asked the leader to end the wait, and the leader counts that.
-  if (request.wait.isEnding) return false;
-  const leftMs = sinceMs + call.waitMs - nowMs;
-  return leftMs <= Math.min(earlyTimeout.msMax, earlyTimeout.fractionMax * call.waitMs);
-}
-
-function nilOf({ name }: PartitionCommand): Reply {
-  return name === 'kmlock' ? NULL_ARRAY : NULL;
-}
-
-/** An error such as `UNCERTAIN` may hide a grant. */
-function mayHaveLocks({ wasTried, mayHaveRun, reply: { kind } }: Request): boolean {
-  return mayHaveRun || (wasTried && (kind === 'integer' || kind === 'array' || kind === 'error'));
-}
-
-function bytesOf({ work }: AsyncWait): number {
-  return bytesOfWork(work) + waitBytes;
-}
-
-function placeOf(db: number, key: ByteString): string {
-  return `${db} ${key}`;
 }

@@ -1,30 +1,26 @@
 import type { ByteString } from '../base/byte-string.ts';
+import { Deadlines } from '../base/deadlines.ts';
 import { assert } from '../base/errors.ts';
 import { limits } from '../base/limits.ts';
 import { keysOf } from '../commands/command.ts';
-import { NEW_TICKET } from '../commands/connection/work.ts';
-import { Request } from '../execution/request.ts';
+import { type CommandWork, NEW_TICKET, type Ticket } from '../commands/connection/work.ts';
+import { type ClientWait, Request } from '../execution/request.ts';
 import type { WaitClock } from '../partition/log-clock.ts';
-import { NONE, ownError, type Reply } from '../resp/reply.ts';
+import { NONE, type Reply } from '../resp/reply.ts';
 import type { Turn } from '../scheduler/turn.ts';
 import type { Worker } from '../scheduler/work-queue.ts';
 import { timeOut } from './fate.ts';
 import { type ForwardQueue, OwnChain } from './forward-queue.ts';
 import type { Share } from './share.ts';
+import { WaitRoom } from './wait-room.ts';
 
-const TOO_MANY_WAITING = ownError(
-  'count',
-  `ERR too many clients of this node are waiting: the maximum is ${limits.waitingCountMax} ` +
-    `clients with commands of ${limits.waitingBytesMax} bytes`,
-);
+/** `KLOCK … GET` returns a map with the holder instead of nil. */
+const timeouts: readonly Reply['kind'][] = ['null', 'null-array', 'map'];
 
-const TOO_MANY_KEYS = ownError(
-  'count',
-  `ERR a client can wait for at most ${limits.waitedKeyCountMax} keys`,
-);
-
-/** The memory that the queue of a key takes at the leader. */
-const queueBytes = 700;
+/** A wait that may have been in a queue before. */
+export interface WaitTerms extends Pick<ClientWait, 'ms' | 'endMs' | 'onParked'> {
+  readonly ticket: Ticket;
+}
 
 /**
  * Ends the waits of this node's clients (`KLOCK … WAIT`, `BLPOP`), whose requests the leaders have
@@ -36,12 +32,13 @@ const queueBytes = 700;
  *   releases the lock that it has acquired. This node asks until a leader has confirmed that.
  */
 export class ClientWaits {
+  readonly room = new WaitRoom();
   readonly #clock: WaitClock;
   readonly #turn: Turn;
-  /** The unanswered requests that may wait, and their total size. */
-  readonly #requests = new Set<Request>();
-  #bytes = 0;
-  #endCount = 0;
+  /** The unanswered waits that each tick looks at, because they are beginning or ending. */
+  readonly #watched = new Set<Request>();
+  /** The others, by the end of their time. */
+  readonly #resting = new Deadlines<Request>();
   readonly #overdue: Worker = { isQueued: false, work: () => this.endOverdue() };
 
   constructor(clock: WaitClock, turn: Turn) {
@@ -49,30 +46,25 @@ export class ClientWaits {
     this.#turn = turn;
   }
 
-  /**
-   * The ends of waits that no leader has confirmed. They have no deadline, so they pile up while a
-   * leader takes waits but commits too slowly.
-   */
-  get endCount(): number {
-    return this.#endCount;
+  /** Lets a new request wait for `waitMs`. Without room, it gets an error instead of waiting. */
+  add(request: Request, work: CommandWork, waitMs: number): void {
+    const seat = { work, keyCount: keysOfWait(request).length };
+    const refusal = this.room.findRefusal(seat);
+    if (refusal !== undefined) return this.#runWithoutWaiting(request, refusal);
+    this.room.change(seat, 1);
+    this.watch(request, { ms: waitMs, endMs: undefined, onParked: undefined, ticket: NEW_TICKET });
+    request.addStep((reply, next) => {
+      this.room.change(seat, -1);
+      next(reply);
+    });
   }
 
-  /** Lets a new request wait for `waitMs`. If too many wait, answers it instead. */
-  add(request: Request, waitMs: number, onParked?: () => void): void {
-    const keyCount = keysOfWait(request).length;
-    const bytes = request.bytes + queueBytes * keyCount;
-    if (keyCount > limits.waitedKeyCountMax) return request.finish(TOO_MANY_KEYS);
-    const isFull = Math.max(this.#requests.size, this.#endCount) >= limits.waitingCountMax;
-    if (isFull || this.#bytes + bytes > limits.waitingBytesMax) {
-      return request.finish(TOO_MANY_WAITING);
-    }
-    const wait = { ms: waitMs, endMs: undefined, isEnding: false, isCancelled: false, onParked };
-    request.allowWait(NEW_TICKET, wait);
-    this.#requests.add(request);
-    this.#bytes += bytes;
+  /** Lets a request wait, for which the caller has taken room. */
+  watch(request: Request, { ms, endMs, onParked, ticket }: WaitTerms): void {
+    request.allowWait(ticket, { ms, endMs, isEnding: false, isCancelled: false, onParked });
+    this.#watched.add(request);
     request.addStep((reply, next) => {
-      this.#requests.delete(request);
-      this.#bytes -= bytes;
+      if (!this.#watched.delete(request)) this.#resting.delete(request);
       next(reply);
     });
   }
@@ -80,16 +72,24 @@ export class ClientWaits {
   /** Ends the waits whose time is over. If there are many, continues in the next turn. */
   endOverdue(): void {
     const { nowMs } = this.#clock;
-    for (const request of this.#requests) {
+    for (let due = this.#resting.takeDue(nowMs); due; due = this.#resting.takeDue(nowMs)) {
+      this.#watched.add(due);
+    }
+    for (const request of this.#watched) {
       if (request.isAnswered || request.previous?.isOpenWait === true) continue;
       // Count from the first tick, so that no wait ends early.
       request.wait.endMs ??= nowMs + request.wait.ms;
       if (request.wait.endMs > nowMs) {
-        if (chainOf(request).share?.isLeaving !== true) continue;
+        if (chainOf(request).share?.isLeaving !== true) {
+          this.#maybeRest(request, request.wait.endMs);
+          continue;
+        }
         request.wait.endMs = nowMs;
         this.#replaceTimeout(request, NONE);
       }
       // The deadline moves while the request waits for anything but a leader.
+      const { obstacle, queue } = chainOf(request);
+      if (obstacle === 'return' && !queue.awaitsLeader) continue;
       const isOverdue =
         Math.max(request.wait.endMs + limits.leaderWaitMs, request.deadlineMs) <= nowMs;
       const mayAsk = request.state === 'parked' && !request.wait.isEnding;
@@ -114,6 +114,8 @@ export class ClientWaits {
     if (!request.isOpenWait || (request.wait.endMs ?? Number.POSITIVE_INFINITY) <= nowMs)
       return false;
     request.wait.endMs = nowMs;
+    this.#resting.delete(request);
+    this.#watched.add(request);
     if (reply !== undefined) this.#replaceTimeout(request, reply);
     if (request.state === 'parked') this.#askToAnswer(request);
     return true;
@@ -137,21 +139,35 @@ export class ClientWaits {
   /**
    * Called if the reply to a request that may wait can't be written. Releases the lock that it may
    * have acquired. The later requests of its connection must not run without it.
-   *
-   * @param share set if the cancellation has to precede that connection's next request
    */
-  cancel(request: Request, share?: Share): void {
+  cancel(request: Request): void {
     if (request.wait.isCancelled) return;
-    request.wait.isCancelled = true;
-    if (request.isOpenWait) this.#dropAfter(request);
-    const { inFlight } = queueOf(request);
-    if (!request.isAnswered) inFlight.giveUp(request, () => request.finish(NONE));
-    if (request.wasTried) this.revoke(request, share);
+    this.#giveUp(request);
+    if (request.wasTried) this.#tellLeader(request, keysOfWait(request));
   }
 
-  /** Releases the locks that a request has acquired, unless their owner has used them since. */
-  revoke(request: Request, share: Share | undefined): void {
-    this.#tellLeader(request, keysOfWait(request), share);
+  /**
+   * Takes a request out of its queue, and releases the locks that it has acquired, unless their
+   * owner has used them since.
+   *
+   * @param share set if this has to precede that connection's next request
+   * @param onEnded called once a leader has confirmed that
+   */
+  withdraw(request: Request, share?: Share, onEnded?: () => void): void {
+    const isOpen = request.mayWait && !request.isAnswered;
+    if (isOpen) this.#giveUp(request);
+    if (mayHaveLocks(request)) this.#tellLeader(request, keysOfWait(request), share, onEnded);
+    else onEnded?.();
+  }
+
+  /** Like `withdraw`, for a request that doesn't wait, and may not have run yet. */
+  withdrawAfterRun(request: Request): void {
+    if (request.isAnswered) return this.withdraw(request);
+    // It may still fail for lack of a leader. Its end would then stay queued in vain.
+    request.addStep((reply, next) => {
+      this.withdraw(request);
+      next(reply);
+    });
   }
 
   /**
@@ -174,9 +190,27 @@ export class ClientWaits {
     }
   }
 
+  /** A free lock is still granted, and a list that has an element still returns it. */
+  #runWithoutWaiting(request: Request, refusal: Reply): void {
+    request.addStep((reply, next) => next(timeouts.includes(reply.kind) ? refusal : reply));
+    if (request.command?.wait?.ownerOf === undefined) return;
+    request.onDiscard = () => this.withdrawAfterRun(request);
+  }
+
+  /** Only this class notices that a client leaves, until its wait has been parked once. */
+  #maybeRest(request: Request, endMs: number): void {
+    if (!request.hasTicket && chainOf(request).share !== undefined) return;
+    this.#watched.delete(request);
+    this.#resting.add(request, endMs);
+  }
+
+  #giveUp(request: Request): void {
+    request.wait.isCancelled = true;
+    if (request.isOpenWait) this.#dropAfter(request);
+    if (!request.isAnswered) queueOf(request).inFlight.giveUp(request, () => request.finish(NONE));
+  }
+
   #replaceTimeout(request: Request, replacement: Reply): void {
-    // `KLOCK … GET` returns a map with the holder instead of nil.
-    const timeouts: readonly Reply['kind'][] = ['null', 'null-array', 'map'];
     request.addStep((reply, next) => {
       if (!timeouts.includes(reply.kind)) return next(reply);
       // The client would take the reply to a later request for the missing one.
@@ -213,18 +247,29 @@ export class ClientWaits {
   }
 
   /** @param keys the locks to release if the request has already acquired them */
-  #tellLeader(request: Request, keys: readonly ByteString[], share?: Share): void {
+  #tellLeader(
+    request: Request,
+    keys: readonly ByteString[],
+    share?: Share,
+    onEnded?: () => void,
+  ): void {
     const { work } = request;
     assert(work.kind === 'command', 'only commands wait');
     const end = new Request({ kind: 'end-wait', requestId: work.requestId, db: work.db, keys });
-    this.#endCount += 1;
+    this.room.endCount += 1;
     end.onDone(({ kind }) => {
-      this.#endCount -= 1;
+      this.room.endCount -= 1;
       // In a connection's chain, the end isn't repeated after a later request, so it can fail.
       if (share !== undefined && kind === 'error') this.#tellLeader(request, keys);
+      onEnded?.();
     });
     queueOf(request).submit(end, share);
   }
+}
+
+/** An error such as `UNCERTAIN` may hide a grant, and so may a wait that this node has given up. */
+export function mayHaveLocks({ wasTried, mayHaveRun, reply: { kind } }: Request): boolean {
+  return mayHaveRun || (wasTried && !timeouts.includes(kind));
 }
 
 function keysOfWait({ command, work }: Request): readonly ByteString[] {

@@ -1,4 +1,5 @@
 import type { ByteString } from '../base/byte-string.ts';
+import { Deadlines } from '../base/deadlines.ts';
 import { assert, assertNever } from '../base/errors.ts';
 import { limits } from '../base/limits.ts';
 import {
@@ -92,8 +93,8 @@ export class Router {
   readonly #rollAnswers: RollAnswers;
   readonly #connectionLocks: ConnectionLocks;
   readonly #rounds: DoctorRounds<PartitionContext>;
-  /** See `AsyncWaitsOptions.holding`. */
-  readonly #holding = new Set<AsyncWaits>();
+  /** See `AsyncWaitsOptions.alarms`. */
+  readonly #alarms = new Deadlines<AsyncWaits>();
   readonly #clock = new WaitClock();
   readonly #pauses: Pauses;
   #requestIdPrefix: ByteString | undefined;
@@ -303,7 +304,7 @@ export class Router {
   /** Ends the waits, the watches and the locks with `SESSION` of a connection that has closed. */
   disconnect(client: Client): void {
     client.share.isClosed = true;
-    client.share.asyncWaits?.cancelAll();
+    client.share.asyncWaits?.endAll('closing');
     this.waits.disconnect(client.share);
     this.#connectionLocks.releaseAll(client.session);
     this.unwatch(client);
@@ -417,7 +418,8 @@ export class Router {
   tick(nowMs: number): void {
     this.#clock.advance(nowMs);
     this.waits.endOverdue();
-    for (const waits of this.#holding) waits.tick();
+    const takeDue = (): AsyncWaits | undefined => this.#alarms.takeDue(this.#clock.nowMs);
+    for (let waits = takeDue(); waits !== undefined; waits = takeDue()) waits.ring();
     this.#connectionLocks.tick(nowMs);
     this.#rounds.tick(nowMs);
     if (this.#cluster === NO_PEERS) return;
@@ -490,10 +492,9 @@ export class Router {
       : workOf(session, args, cancellableIdOf(id));
     const request = new Request(work, command);
     if (waitMs !== undefined) {
-      this.waits.add(request, waitMs);
+      this.waits.add(request, work, waitMs);
       share.scriptsCheckedBytes = 0;
     }
-    if (request.isDone) return request;
     if (!isForConnection) return this.#submit(context, request, share);
     const needsHeartbeats = work.args.length < args.length;
     this.#connectionLocks.acquire({ session, share, context, work, needsHeartbeats }, request);
@@ -515,7 +516,8 @@ export class Router {
       waits: this.waits,
       turn: this.#options.turn,
       clock: this.#clock,
-      holding: this.#holding,
+      alarms: this.#alarms,
+      nextRequestId: () => cancellableIdOf(this.#nextRequestId()),
       submit: ({ context }, request, own) => this.#submit(context, request, own),
     });
     return share.asyncWaits;

@@ -20,6 +20,8 @@ interface ShareOwner {
   readonly onChange: () => void;
   /** Whether the client itself delays its requests: it waits for keys, or doesn't read. */
   readonly isOwnDelay: () => boolean;
+  /** Whether the node owes the client a reply, or isn't reading its requests. */
+  readonly isExcused: () => boolean;
   /** Makes the connection run no further requests. */
   readonly closeAfterReply: () => void;
 }
@@ -53,6 +55,7 @@ export class Share {
    */
   scriptsCheckedBytes = 0;
   readonly isOwnDelay: ShareOwner['isOwnDelay'];
+  readonly isExcused: ShareOwner['isExcused'];
   readonly closeAfterReply: ShareOwner['closeAfterReply'];
   readonly #pool: SharePool;
   readonly #onChange: () => void;
@@ -68,10 +71,11 @@ export class Share {
   #pausedUntil: 'no-open-wait' | 'no-request' | undefined = undefined;
   #isPaused = false;
 
-  constructor(pool: SharePool, { onChange, isOwnDelay, closeAfterReply }: ShareOwner) {
+  constructor(pool: SharePool, { onChange, isOwnDelay, isExcused, closeAfterReply }: ShareOwner) {
     this.#pool = pool;
     this.#onChange = onChange;
     this.isOwnDelay = isOwnDelay;
+    this.isExcused = isExcused;
     this.closeAfterReply = closeAfterReply;
   }
 

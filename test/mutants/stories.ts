@@ -14,6 +14,7 @@ export const stories = {
   'a late release that follows a late acquisition overtakes no rival': pauseTwice,
   'a cancellation that a deposed leader has lost still releases the grant': loseCancellation,
   'after a snapshot, an acquisition never gets LATE for a lock that it holds': skipReceipt,
+  'a node that closes a connection ends its waits with an error': closeWhilePolling,
   ...clientStories,
 } as const;
 
@@ -69,6 +70,15 @@ function loseCancellation(): void {
   cluster.heal();
   cluster.run(2_000);
   assertSame(stateOf(cluster, 'a'), 'free');
+}
+
+function closeWhilePolling(): void {
+  const cluster = new SmallCluster().lead(1);
+  const client = cluster.node(2).open();
+  talk(cluster.node(1).open(), 'KLOCK a me 60000');
+  talk(client, waitFor('a', 'x', 7), 'KPOLL');
+  client.connection.closeAfterReply();
+  assertSame(talk(client).split(' ')[3], '-TRYAGAIN');
 }
 
 function skipReceipt(): void {

@@ -1,6 +1,7 @@
 import { pino } from 'pino';
 import { describe, expect, onTestFinished, test } from 'vitest';
 import { limits } from '../../src/base/limits.ts';
+import { NOT_REPORTED } from '../../src/commands/connection/work.ts';
 import { followUsers, UsersFileWatch } from '../../src/server/users.ts';
 import type { Client } from '../harness/small-client.ts';
 import {
@@ -343,7 +344,10 @@ describe.each([
       cluster.node(1).endTurn();
       cluster.deliver(1, 3);
       cluster.isolate(nodeId);
-      cluster.run(2 * limits.leaderWaitMs);
+      for (const _ of [1, 2]) {
+        cluster.run(limits.leaderWaitMs);
+        talk(client, 'PING');
+      }
       cluster.heal();
       cluster.run(1_000);
       expect(stateOf(cluster, 'a')).toBe('x +0');
@@ -489,9 +493,36 @@ describe.each([
     });
   });
 
-  test('returns nil to the next login of its connection', () => {
+  test('returns an error to the next login of its connection', () => {
     const { client } = startWaiting();
-    expect(talk(client, 'RESET', 'KPOLL')).toBe('+RESET *1 *2 :7 $-1');
+    expect(talk(client, 'RESET', 'KPOLL')).toMatch(
+      /^\+RESET \*1 \*2 :7 -TRYAGAIN .* logged in again/,
+    );
+  });
+
+  describe('gets an error instead of nil if the node closes its connection', () => {
+    const closing = '-TRYAGAIN the connection is closing, so the wait has ended; wait on a new one';
+
+    test('while KPOLL waits', () => {
+      const { client } = startWaiting();
+      talk(client, 'KPOLL');
+      client.connection.closeAfterReply();
+      expect(talk(client)).toBe(`*1 *2 :7 ${closing}`);
+    });
+
+    test('before it has joined the queue', () => {
+      const { client } = start();
+      client.say(waitFor('a', 'x', 7));
+      client.connection.closeAfterReply();
+      expect(talk(client)).toBe(nodeId === 1 ? '+QUEUED' : closing);
+    });
+
+    test('but not if it has timed out before', () => {
+      const { cluster, client } = start();
+      talk(client, 'KLOCK a x 60000 WAIT 100 ASYNC 7');
+      cluster.run(300);
+      expect(talk(client, 'RESET', 'KPOLL')).toBe('+RESET *1 *2 :7 $-1');
+    });
   });
 
   describe('of the smallest user', () => {
@@ -523,7 +554,10 @@ describe.each([
       talk(client, 'KPOLL');
       talk(holder, 'ACL DELUSER app');
       cluster.run(2 * tickMs);
-      expect([take(client), client.isOpen]).toEqual(['*1 *2 :7 $-1', false]);
+      expect([take(client), client.isOpen]).toEqual([
+        expect.stringMatching(/^\*1 \*2 :7 -NOAUTH .* don't wait again/),
+        false,
+      ]);
       expect(stateOf(cluster, 'a')).toBe('me +0');
     });
   });
@@ -540,11 +574,15 @@ test('a node refuses new waits while too many ends of waits are unconfirmed', ()
   cluster.isolate(2);
   client.close();
   cluster.run(2 * limits.leaderWaitMs);
-  const wait = () => talk(cluster.node(2).open(), 'KLOCK b z 60000 WAIT 100');
-  expect(wait()).toMatch(/^-ERR too many clients of this node are waiting/);
+  const { room } = client.node.router.waits;
+  const seat = {
+    work: { kind: 'command', args: [], caller: NOT_REPORTED, db: 0, requestId: '' },
+    keyCount: 1,
+  } as const;
+  expect(room.findRefusal(seat)?.text).toMatch(/^ERR too many clients of this node are waiting/);
   cluster.heal();
   cluster.run(2_000);
-  expect([wait(), client.node.router.waits.endCount]).toEqual([':2', 0]);
+  expect([room.findRefusal(seat), room.endCount]).toEqual([undefined, 0]);
 });
 
 test('KPOLL needs a login', () => {

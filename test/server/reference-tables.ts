@@ -258,7 +258,11 @@ const limitRows: Readonly<Record<string, readonly (readonly string[])[]>> = {
         'per partition and per node',
       refused,
     ],
-    ['The total size of the blocked commands on a node', bytes(limits.waitingBytesMax), refused],
+    [
+      'The total size of the waiting commands on a node',
+      `${bytes(limits.waitingBytesMax)} for the connection that has the most, and as much for all others`,
+      'The client gets an error if its command would have to wait.',
+    ],
     [
       'Random elements that a command such as `HRANDFIELD` returns for a ' + 'negative count',
       count(limits.elementCountMax),

@@ -16,6 +16,8 @@ interface OpenWait extends SentWait {
   mayBeKnown: boolean;
   hasNodeDied: boolean;
   wasGranted: boolean;
+  /** Whether its node must have passed it over by now. */
+  isSilent: boolean;
   /** Infinite while its connection is open. */
   closedAtMicros: number;
   onLeft?: (() => void) | undefined;
@@ -38,6 +40,8 @@ export class AsyncWaitChecker {
   revokedCount = 0;
   /** The locks that closed connections have left: the grant was written, or the node died. */
   leftCount = 0;
+  /** The waits of connections that were silent on a healthy cluster. */
+  passedCount = 0;
   readonly #book: Pick<LeaseBook, 'leaseAt'>;
   /** By owner. */
   readonly #open = new Map<string, OpenWait>();
@@ -51,7 +55,7 @@ export class AsyncWaitChecker {
 
   /** Returns the id for the command. */
   sent(wait: SentWait): number {
-    const flags = { mayBeKnown: false, hasNodeDied: false, wasGranted: false };
+    const flags = { mayBeKnown: false, hasNodeDied: false, wasGranted: false, isSilent: false };
     this.#open.set(wait.owner, { ...wait, ...flags, closedAtMicros: Number.POSITIVE_INFINITY });
     return this.#owners.push(wait.owner) - 1;
   }
@@ -67,7 +71,29 @@ export class AsyncWaitChecker {
   granted(owner: string): void {
     if (this.#ended.has(owner)) throw new Violation(cancellation, `${owner} gets a lock`);
     const wait = this.#open.get(owner);
+    if (wait?.isSilent) throw new Violation(passesOver, `${owner} gets a lock`);
     if (wait !== undefined) wait.wasGranted = true;
+  }
+
+  /** Called when a healthy node has heard nothing for long enough, and before the client sends. */
+  silenceChanged(owner: string, isSilent: boolean): void {
+    const wait = this.#open.get(owner);
+    if (wait === undefined || wait.mayBeKnown) return;
+    wait.isSilent = isSilent;
+    if (!isSilent) return;
+    this.passedCount += 1;
+    const held = this.#heldKeysOf(wait);
+    check(held.length === 0, passesOver, () => `${owner} holds ${held.join(' and ')}`);
+  }
+
+  /** Called before a client releases a lock that can't have expired, and whose token it has read. */
+  holds(wait: Pick<SentWait, 'keys' | 'owner'>): void {
+    const isHeld = this.#heldKeysOf(wait).length === wait.keys.length;
+    check(
+      isHeld,
+      'a token that was written is not revoked',
+      () => `${wait.owner} has lost its lock`,
+    );
   }
 
   /** Called when the wait has timed out, or a release has been answered without an error. */
@@ -119,12 +145,12 @@ export class AsyncWaitChecker {
 
   #resultWritten(id: number, result: Reply): void {
     const wait = this.#open.get(this.#owners[id] ?? '');
-    const isUncertain = result.kind === 'error' && !hadNoEffect(result.text);
+    const isUncertain = result.kind === 'error' && !hadNoEffect(result.text) && !isClosing(result);
     const isGrant = result.kind === 'integer' || result.kind === 'array';
     if (wait !== undefined && (isGrant || isUncertain)) wait.mayBeKnown = true;
   }
 
-  #heldKeysOf({ keys, owner }: SentWait): readonly string[] {
+  #heldKeysOf({ keys, owner }: Pick<SentWait, 'keys' | 'owner'>): readonly string[] {
     return keys.filter((key) => {
       const lease = this.#book.leaseAt(0, key, Number.POSITIVE_INFINITY);
       return lease !== undefined && findHold(lease, owner) !== undefined;
@@ -132,7 +158,13 @@ export class AsyncWaitChecker {
   }
 }
 
+const passesOver = 'a silent connection keeps no lock from others';
 const cancellation = 'a wait that has ended neither holds nor gets the lock';
+
+/** Returns whether a wait has ended with its connection. Its node releases what it has got. */
+export function isClosing(result: Reply): boolean {
+  return result.kind === 'error' && result.text.startsWith('TRYAGAIN the connection is closing');
+}
 
 /** Returns the ids and the results in a reply to KPOLL. */
 export function resultsOf(reply: Reply): readonly (readonly [id: number, result: Reply])[] {

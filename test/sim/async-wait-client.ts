@@ -1,5 +1,5 @@
 import type { Reply } from '../../src/resp/reply.ts';
-import { type AsyncWaitChecker, resultsOf } from './async-wait-checker.ts';
+import { type AsyncWaitChecker, isClosing, resultsOf } from './async-wait-checker.ts';
 import { ClientConnection, type ConnectionOptions } from './client-connection.ts';
 import { type Operation, permitCount, type Sharing } from './operation.ts';
 import type { Profile } from './profile.ts';
@@ -9,7 +9,7 @@ import type { TrustBook } from './trust-book.ts';
 import { check, Violation } from './violation.ts';
 
 export interface AsyncWaitClientOptions extends ConnectionOptions {
-  readonly profile: Pick<Profile, 'keyCount' | 'thinkMs' | 'ttlMsMax'>;
+  readonly profile: Pick<Profile, 'drift' | 'keyCount' | 'safetyMs' | 'thinkMs' | 'ttlMsMax'>;
   readonly checker: AsyncWaitChecker;
   readonly replies: ReplyChecker;
   readonly trust: TrustBook;
@@ -25,6 +25,7 @@ interface Locks {
 interface Call extends Locks {
   readonly owner: string;
   readonly args: readonly string[];
+  readonly waitMs: number;
   readonly sentAtMicros: number;
   /** When the node read the command. Undefined until the reply `QUEUED`. */
   queuedAtMicros: number | undefined;
@@ -42,11 +43,14 @@ const patienceMs = 20_000;
 const lastingMs = 24 * 3_600_000;
 /** Their names change at this interval, so that such a lock blocks others only briefly. */
 const renameMs = 1_000;
+/** After this time, a node with a slow clock has passed waits over, and its leader knows that. */
+const passedMs = 6_500;
+const hangMs = { least: 4_000, most: 10_000 };
 
 /**
  * Lets several callers wait on one connection, with `ASYNC` and KPOLL. They compete with the
  * blocking waits of `SimClient`. At random, they get their locks, time out, cancel their waits with
- * a release, or lose the connection.
+ * a release, or lose the connection. Some clients hang once, with long waits.
  */
 export class AsyncWaitClient {
   readonly #options: AsyncWaitClientOptions;
@@ -57,10 +61,15 @@ export class AsyncWaitClient {
   readonly #releasing = new Set<Call>();
   #pollCount = 0;
   #callCount = 0;
+  /** When the client hangs next, and until when it sends nothing. */
+  #hangsAtMs: number;
+  #resumesAtMicros = 0;
+  #repliedAtMicros = 0;
 
   constructor(options: AsyncWaitClientOptions) {
     this.#options = options;
     this.#connection = new ClientConnection(options, { lost: () => this.#forgetWaits() });
+    this.#hangsAtMs = options.prng.below(2 * options.profile.safetyMs);
   }
 
   start(): void {
@@ -79,6 +88,7 @@ export class AsyncWaitClient {
   #act(isNewConnection: boolean): void {
     const { prng } = this.#options;
     if (isNewConnection) for (const call of this.#releasing) this.#release(call);
+    if (this.#options.scheduler.nowMs >= this.#hangsAtMs) return this.#hang();
     const isDeaf = prng.oneIn(6);
     if (isDeaf) this.#stopReading();
     for (let left = prng.between(1, 4); left > 0; left -= 1) {
@@ -93,13 +103,39 @@ export class AsyncWaitClient {
     });
   }
 
+  /** Sends nothing for a while. The last replies are still read, as the kernel would keep them. */
+  #hang(): void {
+    const { prng, scheduler, port, checker } = this.#options;
+    while (this.#waiting.size + this.#releasing.size < callCountMax) this.#acquire(hangMs.most);
+    if (prng.oneIn(2)) this.#poll();
+    const { id } = this.#connection;
+    const resumesAtMicros = scheduler.nowMicros + 1_000 * prng.between(hangMs.least, hangMs.most);
+    const look = (): void => {
+      if (id !== this.#connection.id) return;
+      const sinceMicros = Math.max(sentAtMicros, this.#repliedAtMicros);
+      const isOver = scheduler.nowMicros + 250_000 >= resumesAtMicros;
+      const isAnswered = this.#connection.socket?.findOpenRequest() === undefined;
+      const isLong = isAnswered && scheduler.nowMicros - sinceMicros > 1_000 * passedMs;
+      const isCalm =
+        port.wasFlawlessSince(sinceMicros) && port.overloadedUntilMicros() < sinceMicros;
+      for (const { owner } of this.#waiting.values()) {
+        checker.silenceChanged(owner, isLong && isCalm && !isOver);
+      }
+      if (!isOver) scheduler.after(250_000, look);
+    };
+    const sentAtMicros = scheduler.nowMicros;
+    this.#hangsAtMs = Number.POSITIVE_INFINITY;
+    this.#resumesAtMicros = resumesAtMicros;
+    look();
+  }
+
   /** With small buffers, the node then can't write the replies to the next commands. */
   #stopReading(): void {
     this.#connection.socket?.delayReading(this.#options.prng.below(2_000_000));
     this.#connection.ask(['EVAL', largeReplyScript, '1', 'filler'], () => undefined);
   }
 
-  #acquire(): void {
+  #acquire(longestMs = waitMsMax): void {
     const { id: clientId, prng, scheduler, port, checker } = this.#options;
     const { nodeId = 0 } = this.#connection;
     const locks = this.#drawLocks();
@@ -108,16 +144,18 @@ export class AsyncWaitClient {
     const owner = `async.${clientId}.${this.#callCount}`;
     const id = checker.sent({ keys, owner, nodeId });
     const mode = sharing === 'LIMIT' ? ['LIMIT', `${permitCount}`] : [sharing ?? []].flat();
-    const wait = ['WAIT', `${prng.between(1, waitMsMax)}`, 'ASYNC', `${id}`];
+    const waitMs = prng.between(1, longestMs);
+    const wait = ['WAIT', `${waitMs}`, 'ASYNC', `${id}`];
     const args = [...commandFor('LOCK', keys), owner, `${ttlMs}`, ...mode, ...wait];
     const times = { sentAtMicros: scheduler.nowMicros, queuedAtMicros: undefined };
-    const call: Call = { ...locks, ...times, owner, args, isCancelled: false };
+    const call: Call = { ...locks, ...times, owner, args, waitMs, isCancelled: false };
     this.#waiting.set(id, call);
     this.#connection.ask(args, (reply, span) => {
+      this.#repliedAtMicros = scheduler.nowMicros;
       if (reply.kind !== 'simple') return this.#finish(id, call, reply, span);
       call.queuedAtMicros = span.readAtMicros;
       this.#pollLater();
-      this.#whileConnected(waitMsMax + patienceMs, () => {
+      this.#whileConnected(hangMs.most + waitMsMax + patienceMs, () => {
         if (!port.wasHealthySince(nodeId, call.sentAtMicros)) return;
         check(!this.#waiting.has(id), oneResult, () => `${args.join(' ')} hangs at node ${nodeId}`);
       });
@@ -142,17 +180,24 @@ export class AsyncWaitClient {
     this.#pollCount += 1;
     this.#connection.ask(['KPOLL'], (reply, { answeredAtMicros }) => {
       this.#pollCount -= 1;
+      this.#repliedAtMicros = this.#options.scheduler.nowMicros;
       for (const [id, result] of resultsOf(reply)) {
         const call = this.#waiting.get(id);
         check(call?.queuedAtMicros !== undefined, oneResult, () => `${id} isn't queued`);
         this.#finish(id, call, result, { readAtMicros: call.queuedAtMicros, answeredAtMicros });
+      }
+      if (this.#waiting.size === 0) {
+        const counts = this.#connection.socket?.waitCounts.join() ?? '0,0';
+        check(counts === '0,0', 'the counts of waits return to zero', () => counts);
       }
       this.#pollLater();
     });
   }
 
   #finish(id: number, call: Call, result: Reply, span: Span): void {
-    const { prng, port, checker, trust } = this.#options;
+    const { prng, port, profile, checker, trust } = this.#options;
+    // The end of the connection follows.
+    if (isClosing(result)) return;
     this.#waiting.delete(id);
     if (result.kind === 'error') {
       if (port.wasFlawlessSince(span.readAtMicros)) {
@@ -163,11 +208,20 @@ export class AsyncWaitClient {
     } else if (result.kind !== 'null') this.#checkGrant(call, result, span);
     if (call.isCancelled) return;
     if (result.kind === 'null') {
+      const waitedMs = ((span.answeredAtMicros - call.sentAtMicros) / 1_000) * (1 + profile.drift);
+      check(
+        waitedMs + 1 >= call.waitMs,
+        'nil means that a wait has run out, or was cancelled',
+        () => {
+          return `${call.args.join(' ')} got it after ${waitedMs} ms`;
+        },
+      );
       // KMLOCK doesn't say which of its locks was taken.
       if (call.keys.length === 1) this.#check(call, acquisitionsOf(call)[0], result, span);
       return checker.ended(call.owner, call);
     }
     this.#after(result.kind === 'error' ? 0 : prng.below(prng.pick([5, 1_500])), () => {
+      if (result.kind !== 'error' && call.ttlMs === lastingMs) checker.holds(call);
       this.#release(call);
     });
   }
@@ -195,6 +249,7 @@ export class AsyncWaitClient {
     this.#releasing.add(call);
     const args = [...commandFor('UNLOCK', keys), owner];
     this.#connection.ask(args, (reply) => {
+      this.#repliedAtMicros = scheduler.nowMicros;
       if (reply.kind === 'error') {
         answerOfError({ args }, reply.text);
         return this.#whileConnected(500, () => this.#release(call));
@@ -209,7 +264,10 @@ export class AsyncWaitClient {
     for (const call of this.#waiting.values()) {
       // A release on the next connection would hide a lock that the node has left behind.
       this.#releasing.delete(call);
-      checker.closed(call.owner, scheduler.nowMicros, () => this.#release(call));
+      checker.silenceChanged(call.owner, false);
+      checker.closed(call.owner, scheduler.nowMicros, () =>
+        this.#after(0, () => this.#release(call)),
+      );
     }
     this.#waiting.clear();
     this.#pollCount = 0;
@@ -245,7 +303,12 @@ export class AsyncWaitClient {
   }
 
   #after(delayMs: number, act: () => void): void {
-    this.#options.scheduler.after(Math.round(delayMs * 1_000), act);
+    const { scheduler } = this.#options;
+    scheduler.after(Math.round(delayMs * 1_000), () => {
+      const hangsMicros = this.#resumesAtMicros - scheduler.nowMicros;
+      if (hangsMicros > 0) scheduler.after(hangsMicros, act);
+      else act();
+    });
   }
 }
 

@@ -86,6 +86,10 @@ export const generalInvariants = [
   'a queued wait gets exactly one result',
   'a wait that has ended neither holds nor gets the lock',
   'a grant that was never written is released',
+  'nil means that a wait has run out, or was cancelled',
+  'a silent connection keeps no lock from others',
+  'a token that was written is not revoked',
+  'the counts of waits return to zero',
 
   // Transactions.
   'MULTI queues commands',

@@ -92,6 +92,9 @@ export async function probe(world: World, advance: (ms: number) => Promise<void>
       checkLeases(world.book, { partition, where, applied, committed: replica.keyspace.committed });
     }
   }
+  for (const { nodeId, process } of nodes) {
+    check(!process?.leaksRoom, 'the counts of waits return to zero', () => `node ${nodeId}`);
+  }
   world.collections.finish();
   world.pipelines.finish();
   world.asyncWaits.settle(stoppedAtMicros);

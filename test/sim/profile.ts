@@ -175,6 +175,7 @@ export interface Knobs {
   readonly polledWaitCountMax: number;
   readonly waitingPerKeyMax: number;
   readonly clientPollCountMax: number;
+  readonly returningWaitCountMax: number;
 }
 
 /** The kinds of runs that concentrate on one subject. Each is also a flag of `npm run sim`. */
@@ -497,6 +498,7 @@ function drawKnobs(prng: Prng): Knobs {
     // After a short wait, clients reach a node that doesn't know the users yet.
     usersWaitMs: prng.pick([1, 1, 300, 3_000]),
     ...waitLimits,
+    returningWaitCountMax: prng.pick([1, 3, 256]),
   };
 }
 

@@ -133,6 +133,7 @@ describe('gapsOf', () => {
     asyncCancelled: 0,
     asyncCancelledGrants: 0,
     asyncRevoked: 0,
+    asyncPassedOver: 0,
     asyncLocksLeft: 0,
     absurdClockTokens: 0,
   };

@@ -53,6 +53,7 @@ export interface RunCounts extends Partial<ApplicationCounts> {
   readonly asyncCancelledGrants: number;
   readonly asyncRevoked: number;
   readonly asyncLocksLeft: number;
+  readonly asyncPassedOver: number;
   /** Confirmed requests for ephemeral locks. */
   readonly ephemeral: number;
   /** Checked replies to pipelined commands. */
@@ -217,6 +218,7 @@ function resultOf(seed: number, world: World, violation: BrokenInvariant | undef
     asyncCancelled: world.asyncWaits.cancelledCount,
     asyncCancelledGrants: world.asyncWaits.cancelledGrantCount,
     asyncRevoked: world.asyncWaits.revokedCount,
+    asyncPassedOver: world.asyncWaits.passedCount,
     asyncLocksLeft: world.asyncWaits.leftCount,
     findings: world.findings.findingCount,
     delayedByNetwork: world.findings.delayedByNetworkCount,

@@ -190,6 +190,15 @@ export class SimProcess implements DiskUser {
     return this.#router;
   }
 
+  /** Whether the node has room reserved, although no connection has a request or a wait. */
+  get leaksRoom(): boolean {
+    const shares = [...this.#sockets.keys()].map(
+      ({ connection }) => (connection as Connection).share,
+    );
+    const isIdle = shares.every(({ count, hasAsyncWait }) => count === 0 && !hasAsyncWait);
+    return isIdle && (this.#router?.waits.room.count ?? 0) > 0;
+  }
+
   get turnsInFlight(): number {
     return this.#data?.store.turnsInFlight ?? 0;
   }

@@ -132,6 +132,12 @@ export class SimSocket implements Socket {
     return this.#process;
   }
 
+  /** The number and size of the waits with `ASYNC`, as the node counts them. */
+  get waitCounts(): readonly number[] {
+    const { count = 0, bytes = 0 } = this.#connection?.share.asyncWaits ?? {};
+    return [count, bytes];
+  }
+
   /** A client without a handshake of its own first logs in as `app`, and selects RESP3. */
   send(args: readonly string[], onReply: OnReply, onRead?: OnRead): SentRequest {
     const hasOwnHandshake = args[0] === 'HELLO' || args[0] === 'AUTH';

@@ -16,7 +16,7 @@ import type { PeerHello, Refusal } from '../../src/transport/handshake.ts';
 import type { RaftPacket } from '../../src/transport/packet.ts';
 import { Prng } from '../harness/prng.ts';
 import { sha1Hex } from '../harness/request.ts';
-import { AsyncWaitChecker, withdrawalMicrosMax } from './async-wait-checker.ts';
+import { AsyncWaitChecker, isClosing, withdrawalMicrosMax } from './async-wait-checker.ts';
 import { asyncRequestCountMax } from './async-wait-client.ts';
 import { batchCountMax } from './batch-client.ts';
 import { Applications } from './client/applications.ts';
@@ -267,7 +267,7 @@ export class World {
     const { redlockClientCount, batchClientCount, nodeCount, asyncClientCount } = this.profile;
     // The ends of waits outlast their clients' requests, and each node has its own limit for them.
     const endCount = this.nodes.reduce((sum, { process }) => {
-      return sum + (process?.router?.waits.endCount ?? 0);
+      return sum + (process?.router?.waits.room.endCount ?? 0);
     }, 0);
     const countMax =
       endCount +
@@ -497,6 +497,7 @@ export class World {
     if (reply.kind !== 'error' && testedInvariants.has(givesNoError)) return;
     // A request may wait in its socket long before the node reads it.
     if (!this.health.wasFlawlessSince(sent.arrivesAtMicros)) return;
+    if (isClosing(reply) && sent.hungUpAtMicros <= this.scheduler.nowMicros) return;
     if (isRefusal(args, reply) || this.late.followsHangUp(sent, reply)) return;
     check(reply.kind !== 'error', givesNoError, describe);
   }

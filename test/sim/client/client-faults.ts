@@ -24,6 +24,9 @@ const calmMicros = 3_000_000;
 /** The kernel of an idle client sends a probe after this time. */
 const keepAliveMicros = 5_000_000;
 
+/** After a fault of this length, a node with a fast clock may have passed the waits over. */
+const silentMicros = 3_500_000;
+
 /** Longer than any run. */
 const foreverMicros = 1e9;
 
@@ -35,6 +38,7 @@ export class ClientFaults {
   readonly #options: ApplicationsOptions;
   /** By the name of the application. */
   readonly #connections = new Map<string, readonly SimConnection[]>();
+  readonly #troubledSinceMicros = new Map<string, number>();
   readonly #troubledUntilMicros = new Map<string, number>();
   /** By the name of the application and the node. */
   readonly #stalledUntilMicros = new Map<string, number>();
@@ -175,9 +179,15 @@ export class ClientFaults {
   }
 
   #note(name: string, ms: number, event: string): true {
-    const untilMicros = this.#world.scheduler.nowMicros + ms * 1_000;
+    const { nowMicros } = this.#world.scheduler;
     const knownMicros = this.#troubledUntilMicros.get(name) ?? 0;
-    this.#troubledUntilMicros.set(name, Math.max(knownMicros, untilMicros));
+    // The stalls of one connection add up, and so do faults that follow each other closely.
+    const untilMicros = Math.max(knownMicros, nowMicros) + ms * 1_000;
+    if (knownMicros + aftermathMicros < nowMicros) this.#troubledSinceMicros.set(name, nowMicros);
+    this.#troubledUntilMicros.set(name, untilMicros);
+    if (untilMicros - (this.#troubledSinceMicros.get(name) ?? 0) > silentMicros) {
+      this.#applications.waits.excuseCaller(name, untilMicros);
+    }
     this.#options.trace(`${name} ${event}, for ${ms} ms`);
     return true;
   }

@@ -48,6 +48,7 @@ export class WaitChecker {
   readonly #open = new Map<Wait, OpenWait>();
   readonly #byUuid = new Map<string, OpenWait>();
   readonly #seen = new WeakSet<object>();
+  readonly #silentUntilMicros = new Map<string, number>();
   #order = 0;
 
   constructor(options: WaitCheckerOptions) {
@@ -106,6 +107,11 @@ export class WaitChecker {
     if (wait?.queued !== undefined) wait.isExcused = true;
   }
 
+  /** Called if an application's connections may be silent, so that its waits are passed over. */
+  excuseCaller(name: string, untilMicros: number): void {
+    this.#silentUntilMicros.set(name, untilMicros);
+  }
+
   /** Called for each new holder in the committed log. */
   granted(key: string, owner: string): void {
     const wait = this.#find([owner]);
@@ -125,6 +131,7 @@ export class WaitChecker {
 
   #waitsFor(wait: OpenWait, key: string): boolean {
     const { names, isExcused, signal, caller, beganAtMicros, waitMs } = wait;
+    if (beganAtMicros <= (this.#silentUntilMicros.get(caller.name) ?? -1)) return false;
     // The clock of its node may be fast.
     const isInTime = this.#options.scheduler.nowMicros < beganAtMicros + 900 * waitMs;
     return names.join() === key && !isExcused && isInTime && !signal?.aborted && !caller.isClosed;
