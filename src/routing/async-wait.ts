@@ -30,8 +30,8 @@ import type { Seat } from './wait-room.ts';
  * `QUEUED`. Other waits keep their first run, because both may get the lock at once.
  *
  * A hung process would get the lock once for each of its waits, and keep it for a time to live each
- * time. So the waits of a silent connection leave their queues, and give back the locks whose tokens
- * are in no reply yet. They return as new requests, with their old tickets and deadlines.
+ * time. So the waits of a silent connection leave their queues, and give back the locks whose
+ * tokens are in no reply yet. They return as new requests, with their old tickets and deadlines.
  */
 export type WaitState = 'trying' | 'joining' | 'queued' | 'passed' | 'finished' | 'over';
 

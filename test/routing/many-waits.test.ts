@@ -11,7 +11,7 @@ function lower(lowered: Partial<Record<keyof typeof limits, number>>): void {
   Object.assign(limits, lowered);
 }
 
-/** `me` holds the locks `a` and `b`. A client of node 2 has 100 waits for each, those for `a` first. */
+/** `me` holds the locks `a` and `b`. A client of node 2 has 100 waits for each, in that order. */
 function start() {
   const cluster = new SmallCluster().lead(1);
   const [holder, client] = [cluster.node(3).open(), cluster.node(2).open()];

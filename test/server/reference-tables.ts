@@ -260,7 +260,8 @@ const limitRows: Readonly<Record<string, readonly (readonly string[])[]>> = {
     ],
     [
       'The total size of the waiting commands on a node',
-      `${bytes(limits.waitingBytesMax)} for the connection that has the most, and as much for all others`,
+      `${bytes(limits.waitingBytesMax)} for the connection that has the most, ` +
+        'and as much for all others',
       'The client gets an error if its command would have to wait.',
     ],
     [

@@ -86,7 +86,7 @@ export class AsyncWaitChecker {
     check(held.length === 0, passesOver, () => `${owner} holds ${held.join(' and ')}`);
   }
 
-  /** Called before a client releases a lock that can't have expired, and whose token it has read. */
+  /** Called before a client releases a lock that can't have expired, and whose token it has. */
   holds(wait: Pick<SentWait, 'keys' | 'owner'>): void {
     const isHeld = this.#heldKeysOf(wait).length === wait.keys.length;
     check(

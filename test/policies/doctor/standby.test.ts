@@ -2,6 +2,15 @@ import { describe, expect, test } from 'vitest';
 import { generateCandidateOwner } from '../../../src/client/owners.ts';
 import { Clinic, RANDOM_A } from './clinic.ts';
 
+/** Lets time pass while the waiting clients keep their connections from being silent. */
+function waitAwake(clinic: Clinic, ms: number): Clinic {
+  for (let left = ms; left > 0; left -= 2_500) {
+    clinic.wait(2_500);
+    for (const client of [clinic.mailer, clinic.cron]) client.say('PING');
+  }
+  return clinic;
+}
+
 describe.each([
   ['on a single node', 1, undefined],
   ['with a value, through a follower', 3, 'http://10.0.0.9'],
@@ -14,7 +23,7 @@ describe.each([
     clinic.billing.say(`KLOCK k ${leader} 60000`);
     clinic.mailer.say(`KLOCK k ${standby} 60000 WAIT ${waitMs} ASYNC 1`);
     const { counts } = clinic.cluster.node(1).partition(1).keyspace.history;
-    return { clinic: clinic.wait(20_000), leader, standby, counts };
+    return { clinic: waitAwake(clinic, 20_000), leader, standby, counts };
   }
 
   test('waits, but has no longest wait', () => {
@@ -33,7 +42,7 @@ describe.each([
   test('hides no ordinary wait that follows it', () => {
     const { clinic } = start();
     clinic.cron.say(`KLOCK k ${RANDOM_A} 60000 WAIT 86400000 ASYNC 1`);
-    const { cron } = clinic.wait(15_000);
+    const { cron } = waitAwake(clinic, 15_000);
     const ms = expect.closeTo(15_000, -3);
     expect(cron.say('KSTATS')).toMatchObject({ waiters: 2, 'longest-wait-ms': ms });
     expect(cron.say('KGET k DETAILS')).toMatchObject({ 'blocked-ms': ms });
