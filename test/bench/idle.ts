@@ -47,7 +47,7 @@ export async function measureIdle(
 }
 
 /** Measures the CPU use of these processes for the given time. */
-async function measureCpu(
+export async function measureCpu(
   members: TargetGroup['members'],
   seconds: number,
 ): Promise<readonly (number | undefined)[]> {

@@ -29,6 +29,7 @@ import { measureRecovery, type RecoveryResult } from './recovery.ts';
 import { costTable, ratiosOf, recoveryTable, throughputTable } from './report.ts';
 import { findValkeyVersion, measureTargets } from './targets.ts';
 import { measureThroughput } from './throughput.ts';
+import { measureWaits } from './waits.ts';
 import { measureZooKeeper } from './zookeeper.ts';
 import { findZooKeeperProblem } from './zookeeper-target.ts';
 
@@ -52,6 +53,10 @@ async function run(options: BenchOptions): Promise<boolean> {
   }
   if (options.parts === 'distance') {
     print(`\n${table(await measureDistance(options))}\n`);
+    return true;
+  }
+  if (options.parts === 'waits') {
+    print(`\n${table(await measureWaits(options, progress))}\n`);
     return true;
   }
   if (options.parts === 'doctor') return await runDoctorPart(options);

@@ -17,6 +17,8 @@ export interface BenchOptions {
   /** How many locks an application of `--client` holds at once, and their time to live. */
   readonly heldLocks: number;
   readonly heldTtlMs: number;
+  /** The number of waits in each row of `--waits`. */
+  readonly waitCounts: readonly number[];
   /** Where to write the results as JSON, if anywhere. */
   readonly jsonFile: string | undefined;
   /** If set, nothing is measured, and the results in these files go into the documentation. */
@@ -30,6 +32,7 @@ export interface BenchOptions {
     | 'cluster'
     | 'failover'
     | 'distance'
+    | 'waits'
     | 'doctor'
     | 'docs'
     | 'zookeeper'
@@ -73,6 +76,8 @@ export const usage = `npm run bench -- [options]
   --cluster            measure only clusters of three: throughput, failover and idle cost
   --distance           measure only locks in a cluster with one distant node, with and without
                        --preferred-leaders (Linux only)
+  --waits              measure only the idle cost and a failover with up to 64,000 waits
+                       (--seconds 5; Linux only)
   --doctor             measure only workers that release late, with and without the guard,
                        and the memory for --leases expired keys; with --compare, for both builds
   --holds N            holds of each of these workers, 0 skips them (40)
@@ -108,6 +113,7 @@ const flags = {
   cluster: { type: 'boolean', default: false },
   failover: { type: 'boolean', default: false },
   distance: { type: 'boolean', default: false },
+  waits: { type: 'boolean', default: false },
   doctor: { type: 'boolean', default: false },
   holds: { type: 'string' },
   forwarded: { type: 'boolean', default: false },
@@ -149,6 +155,7 @@ export function parseOptions(args: readonly string[]): BenchOptions {
     holds: numberOf('holds', values.holds, fallback.holds, 0),
     heldLocks: fallback.heldLocks,
     heldTtlMs: fallback.heldTtlMs,
+    waitCounts: fallback.waitCounts,
     jsonFile: values.json,
     reportFiles: values.report?.split(','),
     recoveryOnly: values.recovery,
@@ -165,10 +172,13 @@ export function parseOptions(args: readonly string[]): BenchOptions {
 }
 
 function fallbackOf(
-  values: Readonly<Record<'quick' | 'forwarded' | 'docs' | 'zookeeper' | 'client', boolean>>,
+  values: Readonly<
+    Record<'quick' | 'forwarded' | 'docs' | 'zookeeper' | 'client' | 'waits', boolean>
+  >,
 ): typeof full {
   if (values.quick) return quick;
   if (values.docs || values.zookeeper || values.client) return docs;
+  if (values.waits) return waits;
   return values.forwarded ? forwarded : full;
 }
 
@@ -181,6 +191,7 @@ function partsOf(
   if (values.targets) return 'targets';
   if (values.failover) return 'failover';
   if (values.distance) return 'distance';
+  if (values.waits) return 'waits';
   if (values.doctor) return 'doctor';
   if (values.single || values.recovery) return 'single';
   return values.cluster ? 'cluster' : 'both';
@@ -211,10 +222,13 @@ const full = {
   holds: 40,
   heldLocks: 20_000,
   heldTtlMs: 10_000,
+  waitCounts: [0, 1_000, 10_000, 32_000, 64_000],
   kills: 30,
   idleSeconds: 20,
 };
 const forwarded = { ...full, seconds: 1.5, rounds: 8 };
+/** Linux counts CPU time in steps of 10 ms, which is 0.2 % of five seconds. */
+const waits = { ...full, seconds: 5 };
 /** Keeps a run of `--docs` to about a quarter of an hour. */
 const docs = { ...full, seconds: 2, kills: 10 };
 const quick = {
@@ -226,6 +240,7 @@ const quick = {
   holds: 2,
   heldLocks: 100,
   heldTtlMs: 3_000,
+  waitCounts: [0, 50],
   kills: 1,
   idleSeconds: 1,
 };
