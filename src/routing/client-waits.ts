@@ -40,6 +40,7 @@ export class ClientWaits {
   /** The others, by the end of their time. */
   readonly #resting = new Deadlines<Request>();
   readonly #overdue: Worker = { isQueued: false, work: () => this.endOverdue() };
+  readonly #due: Worker = { isQueued: false, work: () => this.#endDue() };
 
   constructor(clock: WaitClock, turn: Turn) {
     this.#clock = clock;
@@ -71,35 +72,10 @@ export class ClientWaits {
 
   /** Ends the waits whose time is over. If there are many, continues in the next turn. */
   endOverdue(): void {
-    const { nowMs } = this.#clock;
-    for (let due = this.#resting.takeDue(nowMs); due; due = this.#resting.takeDue(nowMs)) {
-      this.#watched.add(due);
-    }
     for (const request of this.#watched) {
-      if (request.isAnswered || request.previous?.isOpenWait === true) continue;
-      // Count from the first tick, so that no wait ends early.
-      request.wait.endMs ??= nowMs + request.wait.ms;
-      if (request.wait.endMs > nowMs) {
-        if (chainOf(request).share?.isLeaving !== true) {
-          this.#maybeRest(request, request.wait.endMs);
-          continue;
-        }
-        request.wait.endMs = nowMs;
-        this.#replaceTimeout(request, NONE);
-      }
-      // The deadline moves while the request waits for anything but a leader.
-      const { obstacle, queue } = chainOf(request);
-      if (obstacle === 'return' && !queue.awaitsLeader) continue;
-      const isOverdue =
-        Math.max(request.wait.endMs + limits.leaderWaitMs, request.deadlineMs) <= nowMs;
-      const mayAsk = request.state === 'parked' && !request.wait.isEnding;
-      // Most of these waits are already ending: their leader has been asked to answer.
-      if (!mayAsk && !isOverdue) continue;
-      if (this.#turn.isOver) return this.#turn.enqueue(this.#overdue);
-      if (mayAsk) this.#askToAnswer(request);
-      else this.#failOverdue(request);
-      this.#turn.readClock();
+      if (!this.#examine(request)) return this.#turn.enqueue(this.#overdue);
     }
+    this.#endDue();
   }
 
   /**
@@ -188,6 +164,49 @@ export class ClientWaits {
         request = previous;
       }
     }
+  }
+
+  /** Takes its turns like one connection, because thousands of waits can run out together. */
+  #endDue(): void {
+    const { nowMs } = this.#clock;
+    for (let left = this.#turn.quota; left > 0 && !this.#turn.isOver; left -= 1) {
+      const request = this.#resting.takeDue(nowMs);
+      if (request === undefined) return;
+      // The time that it has spent behind the others says nothing about its leader.
+      if (request.state === 'parked') request.deadlineMs = nowMs + limits.leaderWaitMs;
+      this.#watched.add(request);
+      this.#examine(request);
+    }
+    this.#turn.enqueue(this.#due);
+  }
+
+  /** Returns false if the wait has to be ended, but the turn is over. */
+  #examine(request: Request): boolean {
+    if (request.isAnswered || request.previous?.isOpenWait === true) return true;
+    const { nowMs } = this.#clock;
+    // Count from the first tick, so that no wait ends early.
+    request.wait.endMs ??= nowMs + request.wait.ms;
+    if (request.wait.endMs > nowMs) {
+      if (chainOf(request).share?.isLeaving !== true) {
+        this.#maybeRest(request, request.wait.endMs);
+        return true;
+      }
+      request.wait.endMs = nowMs;
+      this.#replaceTimeout(request, NONE);
+    }
+    // The deadline moves while the request waits for anything but a leader.
+    const { obstacle, queue } = chainOf(request);
+    if (obstacle === 'return' && !queue.awaitsLeader) return true;
+    const isOverdue =
+      Math.max(request.wait.endMs + limits.leaderWaitMs, request.deadlineMs) <= nowMs;
+    const mayAsk = request.state === 'parked' && !request.wait.isEnding;
+    // Most of these waits are already ending: their leader has been asked to answer.
+    if (!mayAsk && !isOverdue) return true;
+    if (this.#turn.isOver) return false;
+    if (mayAsk) this.#askToAnswer(request);
+    else this.#failOverdue(request);
+    this.#turn.readClock();
+    return true;
   }
 
   /** A free lock is still granted, and a list that has an element still returns it. */

@@ -6,7 +6,8 @@ import { type ErrorReply, ownError } from '../resp/reply.ts';
 const TOO_MANY_WAITING = ownError(
   'count',
   `ERR too many clients of this node are waiting: the maximum is ${limits.waitingCountMax} ` +
-    `clients with commands of ${limits.waitingBytesMax} bytes; try again later`,
+    `clients, with commands of ${limits.waitingBytesMax} bytes on one connection and on all ` +
+    'others; try again later',
 );
 
 const TOO_MANY_KEYS = ownError(
