@@ -372,7 +372,7 @@ export class World {
     if (group === undefined) return;
     this.guard.committed(entry, effects);
     const place = { entry, appendedAtMicros: group.appendedAtMicros(entry) };
-    if (partition > 0) this.applications?.committed(effects, place);
+    if (partition > 0) this.applications?.committed(partition, effects, place);
     for (const note of effects.map(findNote)) {
       if (note?.finding !== undefined) this.findings.check(note.finding, note.update, place);
     }

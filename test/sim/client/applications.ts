@@ -33,6 +33,7 @@ export interface ApplicationCounts {
   /** The holders that the doctor has blamed rightly, and for a delay in the network. */
   readonly callersBlamed: number;
   readonly callersBlamedForNetwork: number;
+  readonly callersBlamedUnaware: number;
   /** The locks without a holder at the end, by their excuse. */
   readonly leftByClosed: number;
   readonly leftByChosen: number;
@@ -60,6 +61,11 @@ export class Applications {
   readonly #options: ApplicationsOptions;
   readonly #workload: Workload;
   #connectionCount = 0;
+  /**
+   * By partition: when the fastest clock would have had to start at log time 0. Each entry gives a
+   * bound. The last one needn't be the best, because its turn may have begun before a pause.
+   */
+  readonly #originsMicros = new Map<number, number>();
   /** The application of the last event, until it has been checked. */
   #active: Application | undefined;
 
@@ -109,6 +115,7 @@ export class Applications {
       callerHandovers: holds.handedOverCount,
       callersBlamed: blame.blamedCount,
       callersBlamedForNetwork: blame.delayedCount,
+      callersBlamedUnaware: blame.unawareCount,
       leftByClosed: holds.leftCounts.get('closed') ?? 0,
       leftByChosen: holds.leftCounts.get('chosen') ?? 0,
       leftInMinimumHold: holds.leftCounts.get('minimum-hold') ?? 0,
@@ -167,19 +174,19 @@ export class Applications {
     });
   }
 
-  committed(effects: readonly AppliedEffect[], { entry, appendedAtMicros }: Place): void {
-    const { rateMax } = this.#world.book;
-    this.holds.committed(
-      effects,
-      (ms) => appendedAtMicros + (1_000 * (ms - entry.timeMs)) / rateMax,
-    );
+  committed(partition: number, effects: readonly AppliedEffect[], place: Place): void {
+    const microsOf = (logMs: number): number => (1_000 * logMs) / this.#world.book.rateMax;
+    const originOf = (): number => this.#originsMicros.get(partition) ?? Number.NEGATIVE_INFINITY;
+    const originMicros = place.appendedAtMicros - microsOf(place.entry.timeMs);
+    this.#originsMicros.set(partition, Math.max(originMicros, originOf()));
+    this.holds.committed(effects, (ms) => originOf() + microsOf(ms));
     for (const note of effects.map(findNote)) if (note !== undefined) this.blame.noted(note);
   }
 
   /** Returns whether a healthy cluster may give this error to a client. */
   isRefusal(args: readonly string[], reply: Reply): boolean {
     if (reply.kind !== 'error') return false;
-    if (reply.text.startsWith('ERR too many')) this.waits.excuse(args);
+    if (reply.text.startsWith('ERR too many')) this.waits.refused(args);
     return args[0] === 'CLUSTER' || /^ERR too many|max-ttl/.test(reply.text);
   }
 

@@ -31,15 +31,19 @@ const blamesNoOther = 'the doctor blames only a holder that has outlived its lea
 export class BlameChecker {
   /** The holders that the doctor has rightly blamed. */
   blamedCount = 0;
-  /** Those whose command was sent in time, but stuck in the network. No node can know that. */
+  /** Those whose command was sent in time, but stuck on its way. No leader can know that. */
   delayedCount = 0;
+  /** The waiters that a fault has kept from seeing their grants before the expiry. */
+  unawareCount = 0;
   readonly #options: BlameCheckerOptions;
   readonly #ended: Ended[] = [];
   /** By owner: when its caller began to release the lock; infinite if it hasn't in time. */
   readonly #heldUntilMicros = new Map<string, number>();
   /** The holders that were still working when another client got their lock. */
   readonly #overlapping = new Map<Hold, Ended>();
-  readonly #delayed: SentRequest[] = [];
+  readonly #sent: SentRequest[] = [];
+  /** A handover that fails releases the lock, so its caller can't outlive the lease. */
+  readonly #handingOver = new Set<Hold>();
   readonly #due: Ended[] = [];
   readonly #blamedOwners = new Set<string>();
 
@@ -48,7 +52,7 @@ export class BlameChecker {
   }
 
   sent(request: SentRequest): void {
-    if (request.arrivesAtMicros - request.sentAtMicros > delayMicros) this.#delayed.push(request);
+    this.#sent.push(request);
   }
 
   granted(key: string, owner: string): void {
@@ -75,7 +79,8 @@ export class BlameChecker {
     );
     // Another reader, or the holder of another permit, is no rival.
     const isExclusive = options.shared === undefined && options.limit === undefined;
-    if (ended?.hasSuccessor && !ended.isForced && isExclusive && hold.state === 'released') {
+    if (hold.state === 'handing-over') this.#handingOver.add(hold);
+    if (ended?.hasSuccessor && !ended.isForced && isExclusive && !this.#handingOver.has(hold)) {
       this.#overlapping.set(hold, ended);
     }
   }
@@ -95,16 +100,26 @@ export class BlameChecker {
     check(ended !== undefined, blamesNoOther, describe);
     this.#blamedOwners.add(ended.owner);
     if (ended.isForced) return;
-    // A caller that is frozen or cut off can outlive a lease that it has never seen. Its release,
-    // which has to cancel the wait, looks exactly like that of a holder.
-    const isTroubled = !this.#options.wasSparedSince(ended.owner, ended.atMicros);
-    const heldUntilMicros = this.#heldUntilMicros.get(ended.owner) ?? (isTroubled ? Infinity : 0);
-    if (heldUntilMicros >= ended.atMicros) {
+    const { wasFlawlessSince, wasSparedSince } = this.#options;
+    const heldUntilMicros = this.#heldUntilMicros.get(ended.owner);
+    if ((heldUntilMicros ?? 0) >= ended.atMicros) {
       this.blamedCount += 1;
       return;
     }
-    const wasDelayed = this.#delayed.some(({ args, sentAtMicros }) => {
-      return args.includes(ended.owner) && sentAtMicros < ended.atMicros;
+    const requests = this.#sent.filter(({ args }) => args.includes(ended.owner));
+    // A fault can hide a grant from its caller until the lease has expired. The release, which has
+    // to cancel the wait, then looks exactly like that of a holder.
+    const isUnaware =
+      heldUntilMicros === undefined &&
+      (!wasSparedSince(ended.owner, ended.atMicros) ||
+        (!wasFlawlessSince(ended.atMicros) && requests.filter(isAcquisition).length === 1));
+    if (isUnaware) {
+      this.unawareCount += 1;
+      return;
+    }
+    const wasDelayed = requests.some(({ sentAtMicros, arrivesAtMicros, readAtMicros }) => {
+      const isStuck = arrivesAtMicros - sentAtMicros > delayMicros || readAtMicros === 0;
+      return isStuck && sentAtMicros < ended.atMicros;
     });
     check(wasDelayed, blamesNoOther, describe);
     this.delayedCount += 1;
@@ -116,4 +131,9 @@ export class BlameChecker {
       check(this.#blamedOwners.has(owner), invariant, () => `${owner} on ${key}`);
     }
   }
+}
+
+/** A waiter that asks again finds out about the expiry, and the doctor sees that. */
+function isAcquisition({ args }: SentRequest): boolean {
+  return args[0] === 'KLOCK' || args[0] === 'KMLOCK';
 }

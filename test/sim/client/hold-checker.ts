@@ -57,7 +57,7 @@ export class HoldChecker {
   /** By key. */
   readonly #holds = new Map<string, Set<Hold>>();
   readonly #committed = new Map<string, readonly OwnedHold[]>();
-  /** By key: the clock of the last entry that has changed it. */
+  /** By key: the clock of its partition. */
   readonly #clocks = new Map<string, LogClock>();
   readonly #forcedOwners = new Set<string>();
   /** The owners that a caller has got, with a lock or from `handOver`. */

@@ -107,6 +107,12 @@ export class WaitChecker {
     if (wait?.queued !== undefined) wait.isExcused = true;
   }
 
+  /** A wait that has no room on its new connection loses any place that its old one still gets. */
+  refused(command: Words): void {
+    const wait = this.#find(command);
+    if (wait !== undefined) wait.isExcused = true;
+  }
+
   /** Called if an application's connections may be silent, so that its waits are passed over. */
   excuseCaller(name: string, untilMicros: number): void {
     this.#silentUntilMicros.set(name, untilMicros);
