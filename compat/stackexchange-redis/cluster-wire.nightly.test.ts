@@ -8,6 +8,7 @@ import { releaseScript } from '../../test/harness/request.ts';
 import { findToken } from '../harness/lock-observer.ts';
 import { targetKind } from '../harness/target.ts';
 import {
+  clusterHandshakesOf,
   configurationChannel,
   handshakeOf,
   inferredMode,
@@ -166,6 +167,30 @@ describe.skipIf(targetKind !== 'fencepost')('with --cluster-enabled yes', () => 
       }
     },
   );
+
+  test.each([
+    ['a new client', false],
+    ['a reconnected client', true],
+  ])('a leader that stops prompts %s, and keeps serving it', async (_, isReconnected) => {
+    const id = await group.leader();
+    const handshakes = clusterHandshakesOf({ isReconnected });
+    const [data, subscriber] = [await open(group.portOf(id)), await open(group.portOf(id))];
+    await data.sendAllRaw([...handshakes.data, ['GET', 'lock']]);
+    await subscriber.sendAllRaw(handshakes.subscriber);
+    const ended = group.end(id, 'SIGTERM');
+    // The node closes its port, and the connections that it doesn't hand over, at the same time.
+    await eventually('the port is closed', 30_000, () =>
+      open(group.portOf(id)).then(
+        () => undefined,
+        () => true,
+      ),
+    );
+    await subscriber.takeMessages(configurationChannel);
+    expect(await data.sendRaw('GET', 'lock')).toBe('_\r\n');
+    for (const connection of [data, subscriber]) connection.close();
+    await ended;
+    await group.start(id);
+  });
 });
 
 async function open(port: number): Promise<Connection> {

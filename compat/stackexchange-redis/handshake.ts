@@ -41,6 +41,34 @@ export function handshakeOf({ version, login, isAnonymous }: HandshakeOptions): 
   ];
 }
 
+/**
+ * The requests of version 3.4.35 in cluster mode. It adds READONLY when it reconnects to a node
+ * that it last saw as a replica.
+ */
+export function clusterHandshakesOf(options: { readonly isReconnected: boolean }): {
+  readonly data: readonly Request[];
+  readonly subscriber: readonly Request[];
+} {
+  const start = [
+    ['HELLO', '3'],
+    ...(options.isReconnected ? [['READONLY']] : []),
+    ['CLIENT', 'SETNAME', 'host(SE.Redis-v3.4.35.20751)'],
+    ['CLIENT', 'SETINFO', 'lib-name', 'SE.Redis'],
+    ['CLIENT', 'SETINFO', 'lib-ver', '3.4.35.20751'],
+    ['CLIENT', 'ID'],
+  ];
+  const probes = [
+    ['INFO', 'replication'],
+    ['INFO', 'server'],
+    ['CLUSTER', 'SLOTS'],
+    ['CLUSTER', 'NODES'],
+  ];
+  return {
+    data: [...start, ...probes, ['ECHO', tracer]],
+    subscriber: [...start, ['ECHO', tracer], ['SUBSCRIBE', configurationChannel]],
+  };
+}
+
 /** With `serviceName`, the library sends this to each of its addresses. */
 export const sentinelHandshake: readonly Request[] = [
   ['SENTINEL', 'MASTERS'],

@@ -157,6 +157,8 @@ export function isProbe(name: string, args: readonly ByteString[]): boolean {
 function nextStep(step: Handshake, name: string, lastArgument: ByteString): Handshake {
   // With `highIntegrity`, a checksum of four bytes follows each request.
   if (name === 'echo' && lastArgument.length === 4) return step;
+  // In cluster mode, these can precede any request to a node that was last seen as a replica.
+  if (name === 'readonly' || name === 'readwrite') return step;
   if (step === 'asked for its ID') {
     const isProbe = name === 'info' && lastArgument === 'replication';
     return isProbe ? 'StackExchange.Redis' : nextStep('configured', name, lastArgument);
