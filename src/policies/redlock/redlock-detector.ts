@@ -71,14 +71,17 @@ export class RedlockDetector {
     const last = this.#repeats.find(name);
     this.#repeats.set(name, repeat, 1);
     if (last === undefined || !areOneAttempt(last, repeat)) return undefined;
-    // A pool of connections may extend a lock through several nodes, but not right after the grant.
-    if (!isRefused && !followsGrant(lease, repeat)) return undefined;
+    // A holder may extend its lock through several nodes, or request it again in each round of an
+    // election. Only a list does so right after the grant.
+    if (!followsGrant(lease, repeat)) return undefined;
     if (last.nodeId !== nodeId) {
       const problem = findProblem(context, lease, owner, isRefused && commandName === 'set');
       return problem && reportOf(context, lease, problem);
     }
-    const isRepeated = isRefused && mayBeUnique(owner) && isListedAgain(lease, last, repeat);
-    return isRepeated ? reportOf(context, lease, 'same-node') : undefined;
+    // The refusals of a client that polls or retries share a connection.
+    const isListedAgain =
+      isRefused && mayBeUnique(owner) && last.peerAddress !== repeat.peerAddress;
+    return isListedAgain ? reportOf(context, lease, 'same-node') : undefined;
   }
 }
 
@@ -123,11 +126,6 @@ function followsGrant(lease: Lease, repeat: Repeat): boolean {
   const holder = holderOf(lease);
   if (holder === undefined || repeat.atMs - holder.sinceMs > sameAttemptMs) return false;
   return hostOf(holder) === hostOf(repeat);
-}
-
-/** Ignores clients that poll or retry: their refusals share a connection, or come much later. */
-function isListedAgain(lease: Lease, first: Repeat, second: Repeat): boolean {
-  return first.peerAddress !== second.peerAddress && followsGrant(lease, second);
 }
 
 function findProblem(

@@ -192,6 +192,31 @@ describe('nothing is reported', () => {
     expect(reportsOf(cluster)).toEqual([]);
   });
 
+  test.each([
+    ['its node', 3],
+    ['its connection', 1],
+  ])('if the leader of an election requests its lock in each round, and changes %s', (_, next) => {
+    const cluster = new SmallCluster().lead(2);
+    for (const id of [1, next]) {
+      const client = cluster.node(id).open();
+      for (let round = 0; round < 4; round += 1) {
+        client.say(acquire());
+        client.say(`SET k ${owner} IFEQ ${owner} PX 60000`);
+        cluster.run(500);
+      }
+    }
+    expect(reportsOf(cluster)).toEqual([]);
+  });
+
+  test('if a client repeats a handover through several nodes', () => {
+    const cluster = new SmallCluster().lead(2);
+    cluster.node(1).open().say(acquire());
+    for (const id of [1, 2, 3]) {
+      cluster.settle().node(id).open().say(`SET k ${other} IFEQ ${owner} PX 60000`);
+    }
+    expect(reportsOf(cluster.settle())).toEqual([]);
+  });
+
   test('if a Redlock library uses a database for each address', () => {
     expect(sendThrough([1, 2, 3], [acquire(), acquire(other)], 'own')).toEqual([]);
   });
