@@ -125,7 +125,7 @@ export class Dispatcher {
     const { command } = entry;
     const { monitors } = this.#observer;
     const early =
-      session.handshake === 'other'
+      session.handshake === 'other' && session.csredisHandshake === 'other'
         ? undefined
         : followHandshake(connection.context, command, args);
     if (early !== undefined && early.kind !== 'error') return void connection.reply(early);

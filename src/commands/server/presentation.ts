@@ -1,5 +1,6 @@
 import type { ByteString } from '../../base/byte-string.ts';
 import type { Reply } from '../../resp/reply.ts';
+import * as csredis from '../../workarounds/csredis.ts';
 import * as stackExchange from '../../workarounds/stackexchange-redis.ts';
 import type { Command } from '../command.ts';
 import type { CommandContext, SessionContext } from '../context.ts';
@@ -10,8 +11,8 @@ import { discoveryOf } from './discovery.ts';
  * Decides which kind of Redis server a node is to a connection.
  *
  * Most libraries act as their application has configured them: with one server, with a cluster or
- * with Sentinels. So a member can offer all three at once. The exception is in
- * `workarounds/stackexchange-redis.ts`.
+ * with Sentinels. So a member can offer all three at once. The exceptions are in
+ * `workarounds/stackexchange-redis.ts` and `workarounds/csredis.ts`.
  */
 
 /** The kinds of Redis server, as HELLO and INFO name them. */
@@ -29,7 +30,9 @@ export function modeOf({ server, caller }: CommandContext): RedisMode {
   const isClusterNode = clusterOf(server).enabled || server.awaitsCluster === true;
   if (!isClusterNode || setting === 'no') return 'standalone';
   if (setting === 'yes') return 'cluster';
-  return stackExchange.findMode(caller.handshake) ?? 'cluster';
+  const mode =
+    stackExchange.findMode(caller.handshake) ?? csredis.findMode(caller.csredisHandshake);
+  return mode ?? 'cluster';
 }
 
 /**
@@ -56,7 +59,7 @@ function mayRunInfo({ session, commands, meter }: SessionContext): boolean {
 
 /**
  * Follows the handshake of a connection. Call this for every request, even if its user may not run
- * it, until the handshake is `other`.
+ * it, until both handshakes of the session are `other`.
  *
  * @returns the reply that replaces the command, if any
  */
@@ -65,6 +68,7 @@ export function followHandshake(
   command: Command,
   args: readonly ByteString[],
 ): Reply | undefined {
+  session.csredisHandshake = csredis.nextStep(session.csredisHandshake, args);
   const result = stackExchange.followRequest(session, command, args, server);
   if (result !== 'health-check') return result;
   if (!server.users.isCurrent) return stackExchange.NOT_JOINED;

@@ -33,6 +33,7 @@ async function infoField(ask: Ask, name: string): Promise<string | undefined> {
 
 const stackExchange = ['CLIENT SETINFO lib-name SE.Redis'];
 const toSentinel = ['SENTINEL MASTERS', 'INFO replication'];
+const csredis = ['PING', 'cluster nodes'];
 const member = viewOf(groupsOf([1, 2]));
 
 describe('the mode of a node', () => {
@@ -59,6 +60,12 @@ describe('the mode of a node', () => {
     ['a member', 'auto', ['CLIENT SETINFO lib-name redis-py', 'SENTINEL MASTERS'], 'cluster'],
     ['a member', 'auto', ['PING', 'CONFIG GET replica-read-only', ...toSentinel], 'cluster'],
     ['a member', 'auto', [...stackExchange, 'CLIENT SETINFO lib-ver 2.8.58.30888'], 'standalone'],
+    // After a reconnect to a node that the library last saw as a replica.
+    ['a member', 'auto', ['HELLO 3', 'READONLY', ...stackExchange], 'standalone'],
+    ['a member', 'auto', ['CLIENT ID', 'READWRITE', 'INFO replication'], 'standalone'],
+    ['a member', 'auto', ['READONLY'], 'cluster'],
+    ['a member', 'auto', csredis, 'standalone'],
+    ['a member', 'yes', csredis, 'cluster'],
   ])('of %s with cluster-enabled %s after %j is %s', async (node, setting, greeting, mode) => {
     const view = node === 'a member' ? member : undefined;
     const ask = await connect(new ClusterServer(view, { 'cluster-enabled': setting }), ...greeting);
@@ -97,6 +104,41 @@ describe('the mode of a node', () => {
     expect(await infoField(ask, 'redis_mode')).toBe('sentinel');
     expect(await infoField(ask, 'role')).toBeUndefined();
     expect(await ask('ROLE')).toEqual(['sentinel', ['mymaster']]);
+  });
+});
+
+describe('the map of the cluster', () => {
+  async function getsMap(requests: readonly string[]): Promise<boolean> {
+    const replies = await new ClusterServer(member).connect().ask(requests.join('\r\n'));
+    return replies.includes('myself,');
+  }
+
+  test.each([
+    csredis,
+    ['AUTH default secret', ...csredis],
+    ['SELECT 2', ...csredis],
+    ['CLIENT SETNAME mine', ...csredis],
+    ['AUTH secret', 'SELECT 2', 'CLIENT SETNAME mine', ...csredis],
+  ])('is withheld from CSRedisCore, which begins with %s', async (...requests) => {
+    expect(await getsMap(requests)).toBe(false);
+  });
+
+  test.each([
+    // FreeRedis in cluster mode.
+    'CLIENT ID, PING, PING, CLUSTER NODES',
+    'cluster nodes',
+    'PING, CLUSTER NODES',
+    'PING, cluster NODES',
+    'ping, cluster nodes',
+    'PING hello, cluster nodes',
+    'PING, PING, cluster nodes',
+    'PING, INFO, cluster nodes',
+    'HELLO 2, PING, cluster nodes',
+    'select 2, PING, cluster nodes',
+    'CLIENT ID, PING, cluster nodes',
+    'CLIENT SETNAME mine, SELECT 2, PING, cluster nodes',
+  ])('is the reply to %s', async (requests) => {
+    expect(await getsMap(requests.split(', '))).toBe(true);
   });
 });
 
