@@ -32,7 +32,8 @@ export function moveRedisOptions(group: Command, args: readonly string[]): reado
  * Replaces those options with the command's own. The words of a job, or of the command that `call`
  * sends, stay as they are.
  *
- * @throws FencepostError `BAD_OPTION` if a value is empty, which is usually an unset variable
+ * @throws FencepostError `BAD_OPTION` if a value is empty, which is usually an unset variable, or
+ * if that of `-p` isn't a port
  */
 export function translateRedisOptions(command: Command, args: readonly string[]): string[] {
   const [name = '', ...rest] = args;
@@ -49,6 +50,7 @@ export function translateRedisOptions(command: Command, args: readonly string[])
     if (own === undefined || value === undefined || isInJob) return words;
     if (value === '' && flag !== '-a')
       throw new FencepostError('BAD_OPTION', `option '${flag}' has an empty value`);
+    if (flag === '-p' && !isPort(value)) throw new FencepostError('BAD_OPTION', NOT_A_PORT);
     return [own, value];
   });
   return [...translated, ...args.slice(translated.length)];
@@ -57,6 +59,16 @@ export function translateRedisOptions(command: Command, args: readonly string[])
 const UNSAFE_PASSWORD =
   "warning: using a password with '-a' or '-u' on the command line may not be safe, because " +
   'other users can see it; use --requirepass-file or FENCEPOST_REQUIREPASS';
+
+/** In MySQL, `-p` is the password, and the errors of `--port` would quote it. */
+const NOT_A_PORT =
+  "option '-p' needs a port from 0 to 65535; " +
+  'give a password with --requirepass-file or FENCEPOST_REQUIREPASS';
+
+function isPort(text: string): boolean {
+  const port = Number(text);
+  return Number.isInteger(port) && port >= 0 && port <= 65_535;
+}
 
 /** Returns how many of the first words are those options and their values. */
 function countLeading(group: Command, [flag = '', value, ...rest]: readonly string[]): number {

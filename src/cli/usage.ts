@@ -6,6 +6,7 @@ import {
   findSubcommand,
   flagOf,
   isOption,
+  redisFlags,
   splitArguments,
 } from './command-words.ts';
 import { escapeControls, quoteForShell } from './output.ts';
@@ -105,12 +106,13 @@ function findOptionProblem(
   args: readonly string[],
 ): string | undefined {
   const own = splitArguments(command, args);
-  const misplaced = own.find(
-    ({ flag, isInJob }) => isInJob && flag && !mayFollowJob(command, flag),
-  );
+  const misplaced = own.find((each) => each.isInJob && !mayFollowJob(command, each));
   if (misplaced !== undefined) {
     const advice = "write -- before the command, and the options of 'run' before the --";
-    return `option '${misplaced.flag}' follows the command: ${advice}`;
+    // An option that only the job knows may be a secret.
+    const { flag = '' } = misplaced;
+    const isOwn = findOption(command, flag) !== undefined || redisFlags.has(flag);
+    return `${isOwn ? `option '${flag}'` : 'an option'} follows the command: ${advice}`;
   }
   const wantsHelp = own.some(({ words }) => isHelp(words[0] ?? ''));
   const unknown = wantsHelp ? [] : own.flatMap((each) => (each.isUnknown ? [each.lastFlag] : []));
@@ -118,7 +120,8 @@ function findOptionProblem(
   if (unknown.includes('-h')) return "write option '-h' as a word of its own";
   if (unknown[0] !== undefined) return explainOwners(program, command, unknown[0]);
   const job = args[own.flatMap(({ words }) => words).length + 1] ?? '';
-  if (command.name() === 'run' && isOption(job) && !wantsHelp)
+  const isFirstWord = !own.some(({ isInJob }) => isInJob);
+  if (command.name() === 'run' && isOption(job) && isFirstWord && !wantsHelp)
     return `option '${flagOf(job)}' follows --: write the options of 'run' before the --`;
   warnOfTakenOptions(own);
   return undefined;
@@ -128,24 +131,31 @@ function findOptionProblem(
  * In `run NAME rsync -n a b`, `run` must not take the `-n`, or the copy wouldn't be a dry run.
  * Earlier releases accept their own options there, which are the long ones except for these.
  */
-function mayFollowJob(run: Command, flag: string): boolean {
+function mayFollowJob(run: Command, { flag, words: [word = ''] }: Argument): boolean {
+  // Commander accepts `-5`, but would quote `-----BEGIN PRIVATE KEY…` as an unknown option.
+  if (flag === undefined) return !/^-./s.test(word) || !Number.isNaN(Number(word));
   const isNew = ['--nonblock', '--exclusive', '--quiet', '--conflict-exit-code'].includes(flag);
   return flag === '--help' || (findOption(run, flag)?.long === flag && !isNew);
 }
 
-/** The job may have such an option too: `run` would then let 100 jobs run for `job --limit 100`. */
+/**
+ * The job may have such an option too: `run` would then let 100 jobs run for `job --limit 100`.
+ * Omits the job's arguments, because any of them may be a secret, even the value of `--user`.
+ */
 function warnOfTakenOptions(own: readonly Argument[]): void {
-  const taken = own.filter(({ flag, isInJob }) => isInJob && flag !== undefined);
-  if (taken.length === 0) return;
-  const before = own.filter(({ isInJob }) => !isInJob);
   const job = own.filter(({ isInJob }) => isInJob);
-  const operands = job.filter(({ flag }) => flag === undefined);
+  const taken = job.filter(({ flag }) => flag !== undefined);
+  if (taken.length === 0) return;
+  const before = lineOf(own.filter(({ isInJob }) => !isInJob));
+  const program = `${lineOf(job.slice(0, 1))} ...`;
   const flags = taken.map(({ flag }) => `'${flag}'`).join(', ');
-  const forRun = `${lineOf([...before, ...taken])} -- ${lineOf(operands)}`;
+  const options = taken
+    .map(({ flag, words }) => (words.join(' ') === flag ? flag : `${flag} ...`))
+    .join(' ');
   const lines = [
     `fencepost: warning: 'run' has taken ${flags}, which the command doesn't get`,
-    `  for 'run', write:       fencepost run ${forRun}`,
-    `  for the command, write: fencepost run ${lineOf(before)} -- ${lineOf(job)}`,
+    `  for 'run', write:       fencepost run ${before} ${options} -- ${program}`,
+    `  for the command, write: fencepost run ${before} -- ${program} ${options}`,
   ];
   process.stderr.write(`${lines.map(escapeControls).join('\n')}\n`);
 }

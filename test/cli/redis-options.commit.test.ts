@@ -56,6 +56,14 @@ describe.each(callsOf(createProgram([], () => {})))('%j', (path, required, opera
   const words = [...path, ...required, ...operands];
   const places = new Set([0, 1, path.length, words.length]);
 
+  test.each([password, '20240131'])('refuses -p %s without printing it', async (value) => {
+    for (const at of [0, path.length]) {
+      const { code, stdout, stderr } = await parse(words.toSpliced(at, 0, '-p', value));
+      expect([code, stderr]).toEqual([64, expect.stringContaining("'-p' needs a port")]);
+      expect(stdout + stderr).not.toContain(value);
+    }
+  });
+
   test.each([
     ['-h', 'db-1'],
     ['-p', '7301'],
@@ -137,19 +145,41 @@ test('run prints both corrected commands, without passwords', async () => {
   expect([code, ...stderr.split('\n').slice(1, -1)]).toEqual([
     0,
     "fencepost: warning: 'run' has taken '--limit', which the command doesn't get",
-    "  for 'run', write:       fencepost run -q -a '***' x --limit 100 -- ./job 'a b' c",
-    "  for the command, write: fencepost run -q -a '***' x -- ./job 'a b' --limit 100 c",
+    "  for 'run', write:       fencepost run -q -a '***' x --limit ... -- ./job ...",
+    "  for the command, write: fencepost run -q -a '***' x -- ./job ... --limit ...",
   ]);
 });
 
 test.each([`-na${password}`, `-na ${password}`, `-a${password}`, `-u :${password}@db-1`])(
   'run warns of the password in %s, and hides it',
   async (option) => {
-    const { stderr } = await parse(`run ${option} x job https://h/@p --ttl 5s`.split(' '));
-    expect(stderr).toMatch(/using a password.*-- job https:\/\/h\/@p --ttl 5s\n$/s);
+    const { stderr } = await parse(`run ${option} x job --ttl 5s`.split(' '));
+    expect(stderr).toMatch(/using a password.*-- job \.{3} --ttl \.{3}\n$/s);
     expect(stderr).not.toContain(password);
   },
 );
+
+test.each([
+  [`env MYSQL_PWD=${password} ./dump --ttl 5m`, 0],
+  [`./dump --ttl 5m ${password}`, 0],
+  [`./dump -5 - ${password} --tls`, 0],
+  [`curl --user app:${password}`, 0],
+  [`curl --user=app:${password}`, 0],
+  [`mysql -p${password}`, 64],
+  [`mysql -p ${password}`, 64],
+  [`./dump --${password}`, 64],
+  [`./dump -----${password}`, 64],
+])('run prints no secret of the job `%s`', async (job, expected) => {
+  const { code, stdout, stderr } = await parse(`run x ${job}`.split(' '));
+  expect([code, stderr]).toEqual([expected, expect.stringMatching(/./)]);
+  expect(stdout + stderr).not.toContain(password);
+});
+
+test('run quotes no word of the job after a late --', async () => {
+  const { code, stderr } = await runMain(['run', 'x', './dump', '--', `--${password}`]);
+  expect([code, stderr]).toEqual([64, expect.stringContaining('then --, then the command')]);
+  expect(stderr).not.toContain(password);
+});
 
 test('a refused default address names the other addresses at hand', () => {
   const [folder, before] = [mkdtempSync(join(tmpdir(), 'fencepost-test-')), process.cwd()];

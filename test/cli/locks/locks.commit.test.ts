@@ -286,7 +286,7 @@ test('the shell reports an error, and returns the exit code of the last command'
 test.for([
   [['lock', 'x', '--ttl', '30'], 'Write a duration as 500ms, 30s or 5m.'],
   [['lock', 'x', '--ttl', '0s'], 'A lock needs a longer time to live.'],
-  [['run', 'x', 'ls', '-l'], "option '-l' follows the command: write -- before the command"],
+  [['run', 'x', 'ls', '-l'], 'an option follows the command: write -- before the command'],
   [['get', 'x', '--node', '::1'], "isn't the address of a node"],
   [['get', 'x', '--db', 'one'], 'It must be a number.'],
   [['lock', 'x', '--limit', '0'], 'It must be a positive number.'],
