@@ -56,6 +56,29 @@ export function translateRedisOptions(command: Command, args: readonly string[])
   return [...translated, ...args.slice(translated.length)];
 }
 
+/**
+ * Returns whether the user certainly wants the help. Anywhere but at the end, directly after the
+ * command's name, `-h` may be the rest of `-h $HOST` with an unset variable.
+ */
+export function asksForHelp(program: Command, given: readonly string[]): boolean {
+  return endsWithShortHelp(program, given) || hasLongHelp(program, given);
+}
+
+function endsWithShortHelp(command: Command, args: readonly string[]): boolean {
+  const [name = '', ...rest] = args.slice(countLeading(command, args));
+  const subcommand = findSubcommand(command, name);
+  return subcommand ? endsWithShortHelp(subcommand, rest) : args.length === 1 && args[0] === '-h';
+}
+
+/** Ignores a `--help` that belongs to a job, or to the command that `call` sends. */
+function hasLongHelp(command: Command, args: readonly string[]): boolean {
+  const at = args.findIndex((word) => findSubcommand(command, word));
+  const subcommand = findSubcommand(command, args[at] ?? '');
+  const own = splitArguments(command, subcommand ? args.slice(0, at) : args);
+  if (own.some(({ flag }) => flag === '--help')) return true;
+  return subcommand !== undefined && hasLongHelp(subcommand, args.slice(at + 1));
+}
+
 const UNSAFE_PASSWORD =
   "warning: using a password with '-a' or '-u' on the command line may not be safe, because " +
   'other users can see it; use --requirepass-file or FENCEPOST_REQUIREPASS';

@@ -1,4 +1,4 @@
-import type { Command } from 'commander';
+import { type Command, CommanderError } from 'commander';
 import { FencepostError } from '../base/errors.ts';
 import {
   type Argument,
@@ -10,6 +10,7 @@ import {
   splitArguments,
 } from './command-words.ts';
 import { escapeControls, quoteForShell } from './output.ts';
+import { asksForHelp } from './redis-options.ts';
 
 /*
  * Explains an argument that is in the wrong place, or that has another name here. Commander would
@@ -46,6 +47,27 @@ const likelyWords: readonly (readonly [words: string, ...commands: string[]])[] 
 export function checkUsage(program: Command, args: readonly string[]): void {
   const problem = findCommandProblem(program, program, args);
   if (problem !== undefined) throw new FencepostError('BAD_OPTION', problem);
+}
+
+/**
+ * Runs the command that the arguments select.
+ *
+ * @param given the arguments before redis-cli's options were moved and translated
+ * @throws FencepostError `BAD_OPTION` if `-h` has shown the help, but may have lost its host
+ */
+export async function runProgram(
+  program: Command,
+  { args, given }: { args: readonly string[]; given: readonly string[] },
+): Promise<void> {
+  try {
+    await program.parseAsync(args, { from: 'user' });
+  } catch (failure) {
+    const showedHelp =
+      failure instanceof CommanderError && failure.code === 'commander.helpDisplayed';
+    if (!showedHelp || asksForHelp(program, given)) throw failure;
+    const advice = 'write --host HOST for a server, or --help for the help';
+    throw new FencepostError('BAD_OPTION', `option '-h' has no host, so nothing ran: ${advice}`);
+  }
 }
 
 function findCommandProblem(

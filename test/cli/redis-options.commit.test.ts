@@ -56,6 +56,15 @@ describe.each(callsOf(createProgram([], () => {})))('%j', (path, required, opera
   const words = [...path, ...required, ...operands];
   const places = new Set([0, 1, path.length, words.length]);
 
+  test('-h without a host succeeds only at the end, directly after the name', async () => {
+    expect(await parse([...path, '-h'])).toMatchObject({ code: 0, stderr: '' });
+    for (const at of places) {
+      if (path[0] === 'call' && at === words.length) continue;
+      const args = words.toSpliced(at, 0, '-h', '-p', '7301');
+      expect(await parse(args), args.join(' ')).toMatchObject({ code: 64, taken: undefined });
+    }
+  });
+
   test.each([password, '20240131'])('refuses -p %s without printing it', async (value) => {
     for (const at of [0, path.length]) {
       const { code, stdout, stderr } = await parse(words.toSpliced(at, 0, '-p', value));
@@ -90,18 +99,45 @@ describe.each(callsOf(createProgram([], () => {})))('%j', (path, required, opera
 
 test.each([
   '-h',
-  '-h lock',
-  '-h lock x',
-  '-h cluster status',
-  'cluster -h status',
-  'lock -h',
-  'lock x -h',
-  'lock -h --ttl 5s',
-  'run -h',
+  'cluster -h',
+  '-p 7301 lock -h',
+  'help lock',
+  'lock x --help',
+  'lock x -h --help',
+  '--help lock',
+  '--lock x --help',
   '-h db-1 lock --help',
 ])('`fencepost %s` shows the help', async (line) => {
   const stdout = expect.stringContaining('Usage:');
   expect(await parse(line.split(' '))).toMatchObject({ code: 0, taken: undefined, stdout });
+});
+
+test.each([
+  '-h lock',
+  '-h lock x',
+  '-h cluster status',
+  '-p 7301 -h lock x',
+  'cluster -h status',
+  'lock lock -h',
+  'lock -p 7301 -h',
+  'lokc -h',
+  '-h locks -p 7301 KLOCK x',
+  '-h --lock x',
+  '--lock x -h',
+  'run x -h -- job --help',
+  '-h run x -- job --help',
+  '-h call SET x --help',
+])('`fencepost %s` shows the help, and fails', async (line) => {
+  expect(await parse(line.split(' '))).toEqual({
+    code: 64,
+    taken: undefined,
+    stdout: expect.stringContaining('Usage:'),
+    stderr: expect.stringContaining("option '-h' has no host"),
+  });
+});
+
+test('`lock --json` prints its failure after a -h without a host', async () => {
+  expect((await parse(['lock', 'x', '--json', '-h'])).stdout).toMatch(/{"isAcquired":false}\n$/);
 });
 
 test.each([
@@ -222,6 +258,14 @@ describe('with a server', () => {
   test('-h HOST fails in the shell', async () => {
     const result = await runMain(['shell', '-p', `${server.port}`], { input: 'lock x -h db-1\n' });
     expect(result).toMatchObject({ code: 64, stdout: '' });
+  });
+
+  test.each([
+    ['lock -h', 0],
+    ['lock x -h', 64],
+  ])('`%s` shows the help in the shell, which exits with %i', async (line, code) => {
+    const result = await runMain(['shell', '-p', `${server.port}`], { input: `${line}\n` });
+    expect(result).toMatchObject({ code, stdout: expect.stringContaining('Usage:') });
   });
 
   test.each([

@@ -9,7 +9,7 @@ import { escapeGlob } from '../../client/command-keys.ts';
 import { findMilliseconds } from '../duration.ts';
 import { reportFailure, writeUsageError } from '../exit-codes.ts';
 import { translateRedisOptions } from '../redis-options.ts';
-import { checkUsage } from '../usage.ts';
+import { checkUsage, runProgram } from '../usage.ts';
 import type { Action, Shell } from './action.ts';
 import { addLockCommands } from './lock-commands.ts';
 
@@ -70,7 +70,7 @@ export const shell: Action = async ({ client, connection, isJson, isQuoted, serv
       // The shell has no such options, but `-h HOST` must fail instead of showing the help.
       const args = translateRedisOptions(program, words);
       checkUsage(program, args);
-      if (args.length > 0) await program.parseAsync(args, { from: 'user' });
+      if (args.length > 0) await runProgram(program, { args, given: words });
     } catch (failure) {
       if (!signal.aborted) exitCode = reportFailure(failure);
     }
