@@ -53,12 +53,14 @@ export function checkUsage(program: Command, args: readonly string[]): void {
  * Runs the command that the arguments select.
  *
  * @param given the arguments before redis-cli's options were moved and translated
- * @throws FencepostError `BAD_OPTION` if `-h` has shown the help, but may have lost its host
+ * @throws FencepostError `BAD_OPTION` if the command is one of the server, or if `-h` has shown the
+ * help but may have lost its host
  */
 export async function runProgram(
   program: Command,
   { args, given }: { args: readonly string[]; given: readonly string[] },
 ): Promise<void> {
+  await suggestCall(program, args[0] ?? '');
   try {
     await program.parseAsync(args, { from: 'user' });
   } catch (failure) {
@@ -68,6 +70,16 @@ export async function runProgram(
     const advice = 'write --host HOST for a server, or --help for the help';
     throw new FencepostError('BAD_OPTION', `option '-h' has no host, so nothing ran: ${advice}`);
   }
+}
+
+/** redis-cli needs no `call` before a command of the server. */
+async function suggestCall(program: Command, word: string): Promise<void> {
+  const isUnknown = /^\w+$/.test(word) && word !== 'help' && !findSubcommand(program, word);
+  if (!isUnknown || !findSubcommand(program, 'call')) return;
+  const { findArity } = await import('./operate/call.ts');
+  if ((await findArity(word)) === undefined) return;
+  const problem = `unknown command '${word}': did you mean 'fencepost call ${word}'?`;
+  throw new FencepostError('BAD_OPTION', problem);
 }
 
 function findCommandProblem(
@@ -109,6 +121,7 @@ function explainEarlyOption(
 ): string | undefined {
   const flag = flagOf(args[0] ?? '');
   const command = args.reduce((found, word) => findSubcommand(found, word) ?? found, group);
+  if (isRedisDatabase(args) && ownersOf(command, '--db').length > 0) return NOT_A_DATABASE;
   if (command.commands.length === 0) {
     if (findOption(command, flag) === undefined) return explainOwners(program, command, flag);
     return `option '${flag}' precedes the command: write it after '${pathOf(command)}'`;
@@ -138,15 +151,38 @@ function findOptionProblem(
   }
   const wantsHelp = own.some(({ words }) => isHelp(words[0] ?? ''));
   const unknown = wantsHelp ? [] : own.flatMap((each) => (each.isUnknown ? [each.lastFlag] : []));
+  if (!wantsHelp && meansDatabase(command, args)) return NOT_A_DATABASE;
   // Commander would take the end of `-nh HOST` for the help.
   if (unknown.includes('-h')) return "write option '-h' as a word of its own";
   if (unknown[0] !== undefined) return explainOwners(program, command, unknown[0]);
-  const job = args[own.flatMap(({ words }) => words).length + 1] ?? '';
+  const job = args[wordCountOf(own) + 1] ?? '';
   const isFirstWord = !own.some(({ isInJob }) => isInJob);
   if (command.name() === 'run' && isOption(job) && isFirstWord && !wantsHelp)
     return `option '${flagOf(job)}' follows --: write the options of 'run' before the --`;
   warnOfTakenOptions(own);
   return undefined;
+}
+
+const NOT_A_DATABASE = "option '-n' doesn't choose a database: write --db NUMBER after the command";
+
+/** Returns whether the command can't run because of `-n 2`. In `lock -n 2`, 2 is the lock. */
+function meansDatabase(command: Command, args: readonly string[]): boolean {
+  const own = splitArguments(command, args);
+  const hasNumber = args.some((_, at) => at < wordCountOf(own) && isRedisDatabase(args.slice(at)));
+  if (!hasNumber || findOption(command, '--db') === undefined) return false;
+  if (own.some(({ flag, isUnknown }) => flag === '-n' && isUnknown)) return true;
+  const takesOneName =
+    command.name() === 'lock' || (command.name() === 'run' && args.includes('--'));
+  return takesOneName && own.filter(({ flag }) => flag === undefined).length > 1;
+}
+
+function wordCountOf(args: readonly Argument[]): number {
+  return args.flatMap(({ words }) => words).length;
+}
+
+/** Returns whether the words start with redis-cli's option for the database. */
+function isRedisDatabase([flag, value = '']: readonly string[]): boolean {
+  return flag === '-n' && /^\d+$/.test(value);
 }
 
 /**

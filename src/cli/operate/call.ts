@@ -35,14 +35,19 @@ export async function checkTrailingFlag(
   const refused = words.find(isFlag);
   const flag = refused ?? words.slice(0, -1).find((word) => ['-h', '-a', '-u'].includes(word));
   if (flag === undefined) return;
-  const { allCommands } = await import('../../policies/hooks.ts');
-  const { arity = 1 } = allCommands.find(({ name }) => name === words[0]?.toLowerCase()) ?? {};
+  const arity = (await findArity(words[0] ?? '')) ?? 1;
   const hasValue = !/=|^--(tls|quoted-input)$/.test(flag) && words.at(-1) !== flag;
   if (words.length - (hasValue ? 2 : 1) < Math.abs(arity)) return;
   const advice = 'write options before the command, or -- before it to send this as an argument';
   const problem = `${flag.replace(/=.*/s, '')} follows the command: ${advice}`;
   if (refused !== undefined) throw new FencepostError('BAD_OPTION', problem);
   writeError(`warning: ${problem}`);
+}
+
+/** Returns the arity of one of the server's commands. */
+export async function findArity(command: string): Promise<number | undefined> {
+  const { allCommands } = await import('../../policies/hooks.ts');
+  return allCommands.find(({ name }) => name === command.toLowerCase())?.arity;
 }
 
 /** Returns whether a reply is a report such as that of INFO, and safe for a terminal. */
