@@ -15,7 +15,7 @@ import { parseTlsFiles } from '../config/pem-files.ts';
 import { forFlag } from '../config/secret-files.ts';
 import { findVariable } from '../config/service-links.ts';
 import { findMilliseconds } from './duration.ts';
-import { writeError } from './exit-codes.ts';
+import { remarkOnPassword, writeError } from './exit-codes.ts';
 import { quoteForShell } from './output.ts';
 import type { CallOptions } from './send-command.ts';
 
@@ -231,7 +231,8 @@ function ownPort({ port }: ClientFlags): number {
 function ownPassword({ requirepassFile: file }: ClientFlags): string {
   // A password file given on the command line overrides a password in the environment.
   const inVariable = file === undefined && { requirepass: undefined };
-  return ownSettings({ ...inVariable, 'requirepass-file': file }).text('requirepass');
+  const flags = { ...inVariable, 'requirepass-file': file };
+  return ownSettings(flags, remarkOnPassword).text('requirepass');
 }
 
 /**
@@ -240,11 +241,11 @@ function ownPassword({ requirepassFile: file }: ClientFlags): string {
  *
  * @param flags the settings to read; undefined for those whose variable applies
  */
-export function ownSettings(flags: Texts): Config {
+export function ownSettings(flags: Texts, warn: (message: string) => void = () => {}): Config {
   const variables = chosenSettings.filter(({ flag }) => flag in flags).map(variableOf);
   const environment = Object.fromEntries(variables.map((name) => [name, process.env[name]]));
   const readFile = (path: string) => readFileSync(path);
-  return new Config(readSettings({ flags, environment, readFile }));
+  return new Config(readSettings({ flags, environment, readFile, warn }));
 }
 
 /**

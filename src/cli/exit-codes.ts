@@ -147,7 +147,25 @@ export function writeError(message: string): void {
     .replaceAll(/\s*\n\s*/g, ' ')
     .replace(/((?:redis|valkey)s?:\/\/)(?! ).*@/i, '$1***@')
     .replace(/([?&]password=).*/i, '$1***');
-  process.stderr.write(`fencepost: ${escapeControls(line)}${addressHintOf(line)}\n`);
+  const hints = addressHintOf(line) + passwordHintOf(line);
+  process.stderr.write(`fencepost: ${escapeControls(line)}${hints}\n`);
+}
+
+const passwordRemarks = new Set<string>();
+
+/**
+ * Keeps a remark on a password file for the error of a failed login. A password may really end with
+ * a space, so a warning on every run would fill the mail of a correct cron job.
+ */
+export function remarkOnPassword(remark: string): void {
+  passwordRemarks.add(remark);
+}
+
+function passwordHintOf(message: string): string {
+  if (!/\bWRONGPASS\b/.test(message)) return '';
+  const hints = [...passwordRemarks].map((remark) => ` (${escapeControls(remark)})`);
+  passwordRemarks.clear();
+  return hints.join('');
 }
 
 /** Explains a refusal at the default address, if the user has another one at hand. */

@@ -247,6 +247,13 @@ test('a refused default address names the other addresses at hand', () => {
   expect([hintOf(7301), hintOf(7379).includes(password)]).toEqual(['', false]);
 });
 
+function fileOf(content: string): string {
+  const folder = mkdtempSync(join(tmpdir(), 'fencepost-test-'));
+  onTestFinished(() => rmSync(folder, { recursive: true }));
+  writeFileSync(join(folder, 'password'), content);
+  return join(folder, 'password');
+}
+
 describe('with a server', () => {
   let server: ServerProcess;
 
@@ -264,6 +271,31 @@ describe('with a server', () => {
     const url = `redis://:${password}@127.0.0.1:${server.port}`;
     const exists = await runMain(['-u', url, 'call', 'EXISTS', 'deploy']);
     expect(exists).toEqual({ code: 0, stdout: '(integer) 1\n', stderr: warning });
+  });
+
+  test.each([
+    ['lock', ['x']],
+    ['call', ['PING']],
+    ['doctor', []],
+    ['cluster status', []],
+    ['backup', ['-']],
+    ['check', []],
+  ])(
+    'a failed login of `%s` names a space at the end of the password file',
+    async (command, operands) => {
+      const login = ['-p', `${server.port}`, '--requirepass-file', fileOf(`${password} \n`)];
+      const { code, stderr } = await runMain([...command.split(' '), ...login, ...operands]);
+      expect(code).not.toBe(0);
+      expect(stderr).toMatch(/WRONGPASS.*the password includes the spaces at its start or end/);
+      expect(stderr).not.toContain(password);
+    },
+  );
+
+  test('a correct password that ends with a space gets no warning', async () => {
+    const env = { FENCEPOST_PORT: `${server.port}`, FENCEPOST_REQUIREPASS: password };
+    await runMain(['call', 'ACL', 'SETUSER', 'app', 'on', '>word ', '+@all'], { env });
+    const args = ['call', '--user', 'app', '--requirepass-file', fileOf('word \n'), 'PING'];
+    expect(await runMain(args, { env })).toMatchObject({ code: 0, stderr: '' });
   });
 
   test('-h HOST fails in the shell', async () => {

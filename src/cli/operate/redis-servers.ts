@@ -8,7 +8,7 @@ import { joinAddress, redisPort } from '../../client/options/settings.ts';
 import { readPasswordFile } from '../../config/secret-files.ts';
 import { SLOT_COUNT } from '../../keyspace/slot.ts';
 import { type ClientFlags, callOptionsOf, readTlsFiles } from '../connection-options.ts';
-import { exitCodes } from '../exit-codes.ts';
+import { exitCodes, remarkOnPassword } from '../exit-codes.ts';
 import { sendCommand } from '../send-command.ts';
 
 /* Finds the Redis servers that `check` and `import` read, and asks them about themselves. */
@@ -46,7 +46,7 @@ export function redisServerOf(given: string | undefined, flags: ClientFlags): Re
   const { cacert, cert, key, requirepassFile: file } = flags;
   const needsTls =
     url?.usesTls || flags.tls || [cacert, cert, key].some((path) => path !== undefined);
-  const inFile = file === undefined ? file : readPasswordFile(file, (path) => readFileSync(path));
+  const inFile = file === undefined ? file : readPasswordFile(file, readFileSync, remarkOnPassword);
   const options = {
     host,
     port,

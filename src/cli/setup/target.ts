@@ -4,6 +4,7 @@ import { describeUsers } from '../../commands/users/users.ts';
 import { fingerprintOf } from '../../config/pem-files.ts';
 import { readPasswordFile } from '../../config/secret-files.ts';
 import { readTlsFiles } from '../connection-options.ts';
+import { remarkOnPassword } from '../exit-codes.ts';
 import { archiveChecksums } from './archives.ts';
 import { type Draft, refusal } from './draft.ts';
 import { addToHistory, type History, readHistory } from './history.ts';
@@ -96,7 +97,7 @@ function givenLogins({ user, requirepassFile }: ApplyFlags): readonly Login[] {
     if (user !== undefined) throw refusal('--user needs --requirepass-file');
     return [];
   }
-  const password = readPasswordFile(requirepassFile, (file) => fs.readFileSync(file));
+  const password = readPasswordFile(requirepassFile, fs.readFileSync, remarkOnPassword);
   return [{ username: user ?? 'admin', password }];
 }
 
