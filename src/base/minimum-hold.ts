@@ -29,7 +29,7 @@ export function isMinimumHold(owner: string | null | undefined, lengthMs: number
   return holdMs !== undefined && lengthMs <= holdMs * guardFactor + requestMsMax;
 }
 
-/** The default `lease-guard` delays the expiry of a long lease by 0.1 %. */
+/** The default `lease-guard` delays the expiry of a long `KLOCK` lease by 0.1 %. */
 const guardFactor = 1.001;
 
 /** An extension that is delayed or repeated moves the expiry by as much. */

@@ -9,6 +9,12 @@ export interface ExpiryOptions {
   readonly ttlMsMax?: (() => number) | undefined;
 }
 
+/**
+ * The family of the command that sets an expiry: Redis' commands, or Fencepost's own lock commands.
+ * It decides the default margin. A lease stores only the resulting time.
+ */
+export type CommandFamily = 'redis' | 'fencepost';
+
 export interface Expiry extends Pick<Hold, 'expiresAtMs' | 'serverExpiresAtMs'> {
   /** Whether the client asked for no expiry, but `max-ttl` sets one. */
   readonly isImplied: boolean;
@@ -35,23 +41,29 @@ export class ExpiryRules {
   }
 
   /** Applies the longest time to live (`max-ttl`), and adds the margin for clock drift. */
-  at(requestedMs: number, nowMs: number): Expiry {
+  at(requestedMs: number, nowMs: number, family: CommandFamily): Expiry {
     const latestMs = nowMs + this.ttlMsMax;
     const isImplied = requestedMs === NEVER;
     if (isImplied && latestMs === Number.POSITIVE_INFINITY) return WITHOUT_EXPIRY;
     const expiresAtMs = isImplied ? latestMs : Math.min(requestedMs, latestMs);
     const remainingMs = Math.max(0, expiresAtMs - nowMs);
-    const guardMs = Math.ceil(this.#guardMs(remainingMs));
+    const guardMs = Math.ceil(this.#guardMs(remainingMs, family));
     return { expiresAtMs, serverExpiresAtMs: expiresAtMs + guardMs, isImplied };
   }
 
   /** Like `at`, for a lease or hold that already has an expiry. */
-  move(hold: Hold, requestedMs: number, nowMs: number): Expiry {
-    const moved = this.at(requestedMs, nowMs);
+  move(hold: Hold, requestedMs: number, nowMs: number, family: CommandFamily): Expiry {
+    const moved = this.at(requestedMs, nowMs, family);
     // The owner may still rely on the margin of its earlier request, unless it gives up that time.
     const isExtension = hold.expiresAtMs !== NEVER && moved.expiresAtMs >= hold.expiresAtMs;
     if (!isExtension || moved.serverExpiresAtMs >= hold.serverExpiresAtMs) return moved;
     return { ...moved, serverExpiresAtMs: hold.serverExpiresAtMs };
+  }
+
+  /** Returns whether a command of `family` would give the rest of the hold a larger margin. */
+  lacksMargin(hold: Hold, nowMs: number, family: CommandFamily): boolean {
+    if (hold.expiresAtMs === NEVER) return false;
+    return this.at(hold.expiresAtMs, nowMs, family).serverExpiresAtMs > hold.serverExpiresAtMs;
   }
 
   /**
@@ -61,16 +73,21 @@ export class ExpiryRules {
    *   libraries count their own fencing tokens, which must never start again.
    */
   keep(existing: Hold | undefined, nowMs: number, isCounter: boolean): Expiry {
-    if (existing === undefined) return isCounter ? WITHOUT_EXPIRY : this.at(NEVER, nowMs);
+    if (existing === undefined) return isCounter ? WITHOUT_EXPIRY : this.at(NEVER, nowMs, 'redis');
     const { expiresAtMs, serverExpiresAtMs } = existing;
     const isImplied = hasImpliedExpiry(existing);
     return isImplied && isCounter ? WITHOUT_EXPIRY : { expiresAtMs, serverExpiresAtMs, isImplied };
   }
 
-  /** By default 1 % up to 100 ms, or 0.1 % if that is more: 1 % of a day would be 14 minutes. */
-  #guardMs(remainingMs: number): number {
+  /**
+   * Returns the margin, which by default is 1 % up to 100 ms. Fencepost's commands get 0.1 % if
+   * that is more. Redis' commands don't, because programs count on Redis' punctual expiry: an
+   * hourly job that locks with `SET NX EX 3599` would skip every second run.
+   */
+  #guardMs(remainingMs: number, family: CommandFamily): number {
     const percent = this.#guardPercent;
     if (percent !== 'auto') return (remainingMs * percent) / 100;
-    return Math.max(Math.min(remainingMs / 100, 100), remainingMs / 1_000);
+    const cappedMs = Math.min(remainingMs / 100, 100);
+    return family === 'redis' ? cappedMs : Math.max(cappedMs, remainingMs / 1_000);
   }
 }

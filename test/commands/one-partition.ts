@@ -28,7 +28,9 @@ import { CommandLog } from './command-log.ts';
 const commands = createCommandTable(allCommands);
 
 export interface OnePartitionOptions {
-  readonly leaseGuardPercent?: number;
+  readonly leaseGuardPercent?: number | 'auto';
+  /** The setting `max-ttl`. */
+  readonly ttlMsMax?: number;
   /** Returns whether the keys belong to this partition. By default, all keys do. */
   readonly owns?: (keys: readonly ByteString[]) => boolean;
 }
@@ -52,8 +54,15 @@ export class OnePartition {
   readonly #owns: (keys: readonly ByteString[]) => boolean;
   #index = 0;
 
-  constructor({ leaseGuardPercent = 0, owns = () => true }: OnePartitionOptions = {}) {
-    this.keyspace = new Keyspace(new CommittedState(16), { leaseGuardPercent });
+  constructor({
+    leaseGuardPercent = 0,
+    ttlMsMax = 0,
+    owns = () => true,
+  }: OnePartitionOptions = {}) {
+    this.keyspace = new Keyspace(new CommittedState(16), {
+      leaseGuardPercent,
+      ttlMsMax: () => ttlMsMax,
+    });
     this.meta = new Keyspace(new CommittedState(16), { leaseGuardPercent });
     this.#owns = owns;
   }

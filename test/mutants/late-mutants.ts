@@ -200,8 +200,8 @@ export const lateMutants: readonly Mutant[] = [
     1,
     {
       file: 'src/commands/locks/locks.ts',
-      from: 'changesGrant || keyspace.datesWrites',
-      to: 'changesGrant',
+      from: 'keyspace.datesWrites || keyspace.lacksLockMargin(hold)',
+      to: 'keyspace.lacksLockMargin(hold)',
     },
     'KUNLOCK',
   ),

@@ -4,6 +4,8 @@ import type { Mutant } from './mutant.ts';
 /** Faults would excuse an expiry, and the waiting requests of other clients would delay it. */
 const overloaded = { ...noClients, clientCount: 0, overloadClientCount: 1, faults: [] };
 
+const longLeases = { ttlMsMax: 600_000, leaseGuardPercent: 'auto' } as const;
+
 /** Mutants that break tokens, log time or the commands that a leader runs. */
 export const leaseMutants: readonly Mutant[] = [
   {
@@ -138,6 +140,18 @@ export const leaseMutants: readonly Mutant[] = [
           '        assert(previous.token === lease.token,',
       },
     ],
+  },
+  {
+    name: 'long-set-ends-late',
+    breaks: "a long lease from Redis' commands gets the margin of KLOCK",
+    profile: longLeases,
+    edits: [{ file: 'src/keyspace/expiry-rules.ts', from: "family === 'redis'", to: 'false' }],
+  },
+  {
+    name: 'long-klock-lacks-margin',
+    breaks: "a long lease from KLOCK gets the margin of Redis' commands",
+    profile: longLeases,
+    edits: [{ file: 'src/keyspace/expiry-rules.ts', from: "family === 'redis'", to: 'true' }],
   },
   {
     name: 'B33a',

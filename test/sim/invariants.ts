@@ -51,6 +51,8 @@ export const generalInvariants = [
   'no lease expires early in real time',
   'no lease expires while its extension waits',
   'no lease outlives its deadline',
+  'a long lease from SET has a margin of at most 100 ms',
+  'a long lease from KLOCK has a margin of at least a thousandth',
   'no lease is lost',
   'a silent holder loses its lock after the time to live',
   'a holder keeps its lock for the time to live after a heartbeat',

@@ -39,17 +39,23 @@ class History {
   ): void {
     const request = requestOf(operation, spelling, { sha1Hex: () => '' });
     const span = { readAtMicros: fromMs * 1_000, answeredAtMicros: untilMs * 1_000 };
-    new ReplyChecker(this.book).check(request, reply, span);
+    new ReplyChecker(this.book, 'auto').check(request, reply, span);
   }
 }
 
-function put(owner: string, token: number, atMs: number): AppliedEffect {
-  const expiresAtMs = atMs + ttlMs;
+function put(
+  owner: string,
+  token: number,
+  atMs: number,
+  { lengthMs = ttlMs, marginMs = 0 } = {},
+): AppliedEffect {
+  const expiresAtMs = atMs + lengthMs;
+  const serverExpiresAtMs = expiresAtMs + marginMs;
   const fields = { db: 0, key: 'a', value: owner, token: tokenOf(token), grant: '' } as const;
   return {
     kind: 'put',
     minted: true,
-    lease: leaseOf({ type: 'string', ...fields, expiresAtMs, serverExpiresAtMs: expiresAtMs }),
+    lease: leaseOf({ type: 'string', ...fields, expiresAtMs, serverExpiresAtMs }),
   };
 }
 
@@ -100,6 +106,19 @@ describe('ReplyChecker', () => {
     history.commit(500, release);
     return history;
   }
+
+  test.each<[Spelling, number, number, Reply]>([
+    ['redis', 100, 101, OK],
+    ['own', 600, 599, integer(1)],
+  ])('a long lease (%s) may have a margin of %i ms, but not %i', (spelling, good, bad, reply) => {
+    const checkWith = (marginMs: number) => (): void => {
+      const history = new History();
+      history.commit(100, put('y', 1, 100, { lengthMs: 600_000, marginMs }));
+      history.check({ ...acquire, ttlMs: 600_000 }, reply, 90, 200, spelling);
+    };
+    expect(checkWith(good)).not.toThrow();
+    expect(checkWith(bad)).toThrow('has a margin of');
+  });
 
   test('accepts replies that match the state at some moment since the request', () => {
     const history = heldUntil500();

@@ -119,7 +119,7 @@ export interface Profile extends Clients {
    * Clocks run at rates between 1 - `drift` and 1 + `drift`. 0 unless the fault `drift` is drawn.
    */
   readonly drift: number;
-  readonly leaseGuardPercent: number;
+  readonly leaseGuardPercent: number | 'auto';
   /** One in this many turns continues after its first input. */
   readonly longTurnOneIn: number;
   readonly knobs: Knobs;
@@ -313,7 +313,7 @@ function drawGeneral(prng: Prng, { focus, isLong, ...options }: ProfileOptions):
       syncMicrosMax: prng.pick([300, 2_000, 20_000]),
     },
     drift: prng.between(1, 8) * (driftMax / 8),
-    leaseGuardPercent: prng.pick([0, 1, 1]),
+    leaseGuardPercent: prng.pick([0, 1, 'auto'] as const),
     longTurnOneIn: prng.pick([2, 5, 20]),
     knobs: drawKnobs(prng),
     connectionLimits: prng.pick([{}, smallBuffers]),

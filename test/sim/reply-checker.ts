@@ -28,6 +28,9 @@ export interface Span {
 
 const roundingMs = 3;
 
+/** Above this time to live, the default margin depends on the command. */
+const longLeaseMs = 100_000;
+
 /**
  * Checks that replies are linearizable: a reply must match a committed state that the key had at
  * some moment between request and reply. A state lasts from the commit of its entry until the next
@@ -35,8 +38,10 @@ const roundingMs = 3;
  */
 export class ReplyChecker {
   readonly #book: LeaseBook;
+  readonly #hasDefaultMargin: boolean;
 
-  constructor(book: LeaseBook) {
+  constructor(book: LeaseBook, leaseGuardPercent: number | 'auto' = 0) {
+    this.#hasDefaultMargin = leaseGuardPercent === 'auto';
     this.#book = book;
   }
 
@@ -78,6 +83,9 @@ export class ReplyChecker {
         const hold = lease && findHold(lease, owner);
         return hold !== undefined && (token === undefined || hold.token === token);
       });
+      if (this.#hasDefaultMargin && operation.ttlMs > longLeaseMs) {
+        checkMargin(request, owner, versions);
+      }
     }
     return { kind: 'done', token };
   }
@@ -132,6 +140,25 @@ export function answerOfError({ args }: Pick<Request, 'args'>, text: string): An
   if (hadNoEffect(text)) return { kind: 'down' };
   if (text.startsWith('NOSCRIPT ') && args[0] === 'EVALSHA') return { kind: 'no-script' };
   throw new Violation('only documented errors occur', `${args.join(' ')} got ${text}`);
+}
+
+/** Checks the default margin of a long lease that has been acknowledged. */
+function checkMargin({ args }: Request, owner: string, versions: readonly Version[]): void {
+  const leases = versions.flatMap(({ lease, timeMs }) => {
+    const hold = lease && findHold(lease, owner);
+    if (hold === undefined) return [];
+    const { expiresAtMs, serverExpiresAtMs } = hold;
+    return [{ leftMs: expiresAtMs - timeMs, marginMs: serverExpiresAtMs - expiresAtMs }];
+  });
+  const details = (): string => `${args.join(' ')} left ${JSON.stringify(leases)}`;
+  // A script's PEXPIRE isn't checked, because it may keep the margin of an earlier KLOCK.
+  if (args[0] === 'SET') {
+    const isCapped = leases.some(({ marginMs }) => marginMs <= 100);
+    check(isCapped, 'a long lease from SET has a margin of at most 100 ms', details);
+  } else if (args[0] === 'KLOCK' || args[0] === 'KEXTEND') {
+    const isSafe = leases.some(({ leftMs, marginMs }) => marginMs >= leftMs / 1_000);
+    check(isSafe, 'a long lease from KLOCK has a margin of at least a thousandth', details);
+  }
 }
 
 /** KLOCK and KEXTEND return the token. Other commands only confirm that they took effect. */

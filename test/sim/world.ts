@@ -166,7 +166,7 @@ export class World {
       1 + profile.drift,
       profile.hasClockTokens ? tokens : undefined,
     );
-    this.replies = new ReplyChecker(this.book);
+    this.replies = new ReplyChecker(this.book, profile.leaseGuardPercent);
     this.#trust = new TrustBook(scheduler, this.book);
     this.transactions = new TransactionChecker(this.book);
     this.collections = new CollectionChecker(this.book);

@@ -128,7 +128,7 @@ const klock: Command = {
       const bytes = collectionOf(lease).textBytes + owner.length;
       if (bytes > limits.collectionBytesMax) return OWNERS_TOO_LONG;
     }
-    if (mode === 'exclusive') return integer(keyspace.acquire(db, key, owner, expiresAtMs).token);
+    if (mode === 'exclusive') return integer(keyspace.lock(db, key, owner, expiresAtMs).token);
     return integer(keyspace.join(db, key, owner, expiresAtMs, mode));
   },
 };
@@ -154,8 +154,10 @@ function renew({ keyspace }: KeyContext, lease: Lease, renewal: Renewal): Token 
   // The owner repeats a request that may have been cancelled on another connection, or the lock is
   // now released when this connection closes.
   const changesGrant = isCancellable(hold) || isSessionId(keyspace.requestId);
-  // The owner relies on the lease from now on, so it must be as new as this request.
-  if (changesGrant || keyspace.datesWrites) keyspace.extend(lease, owner, hold.expiresAtMs);
+  // The owner relies on the lease from now on, so it must be as new as this request, and have
+  // this command's margin.
+  const isOutdated = keyspace.datesWrites || keyspace.lacksLockMargin(hold);
+  if (changesGrant || isOutdated) keyspace.extend(lease, owner, hold.expiresAtMs);
   return hold.token;
 }
 
@@ -466,7 +468,7 @@ const kmlock: Command = {
     }
     const tokens = keys.map((key) => {
       const lease = keyspace.find(db, key);
-      if (lease === undefined) return keyspace.acquire(db, key, owner, expiresAtMs).token;
+      if (lease === undefined) return keyspace.lock(db, key, owner, expiresAtMs).token;
       return renew(context, lease, { owner, hold: lease, expiresAtMs });
     });
     return array(tokens.map(integer));
