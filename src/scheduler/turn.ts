@@ -28,6 +28,9 @@ export interface TurnOptions {
  * timers, sockets and peer messages. `flush` ends the turn for the connections: each socket is
  * written once, no matter how many requests arrived on it.
  *
+ * Node.js accepts only one connection in each pass of its event loop. If many turns in a row admit
+ * one, more are probably waiting, so turns are much shorter until one admits none.
+ *
  * Workers with long commands have their own queue, which the others needn't wait for. If the others
  * leave no time for it, it comes first in the next turn.
  *
@@ -72,6 +75,9 @@ export class Turn {
   #slowPauseEndMicros = 0;
   /** Whether other requests have run since the last slow request. */
   #othersRan = false;
+  /** Whether a connection was admitted in this turn, and in how many in a row before it. */
+  #hasAdmitted = false;
+  #admittingCount = 0;
 
   constructor(options: TurnOptions) {
     const { clock, isFull, requestEnd } = options;
@@ -96,7 +102,9 @@ export class Turn {
   get isOver(): boolean {
     const { clock, isFull } = this.#options;
     const lastedMicros = clock.micros - (this.#beganMicros ?? clock.micros);
-    return lastedMicros >= limits.turnMicrosMax || isFull();
+    const isAdmitting = this.#admittingCount >= limits.admittingTurnCountMin;
+    const microsMax = isAdmitting ? limits.admittingTurnMicrosMax : limits.turnMicrosMax;
+    return lastedMicros >= microsMax || isFull();
   }
 
   /** Whether a worker may run commands at once, because none is waiting that has to go first. */
@@ -152,6 +160,11 @@ export class Turn {
     const micros = Math.round(byteMicros * bytes);
     this.#storingMicros += micros;
     return micros;
+  }
+
+  /** Called when a port accepts a connection, or begins its TLS handshake. */
+  noteAdmission(): void {
+    this.#hasAdmitted = true;
   }
 
   /** Queues a worker. One that is already queued keeps its position. */
@@ -221,6 +234,8 @@ export class Turn {
   /** Ends the turn after its effects are proposed. The next command starts a new one. */
   next(): void {
     this.#beganMicros = undefined;
+    this.#admittingCount = this.#hasAdmitted ? this.#admittingCount + 1 : 0;
+    this.#hasAdmitted = false;
     this.deliveries.renewBudget();
     this.http.renewBudget();
     this.unauthenticated.renewBudget();

@@ -27,6 +27,8 @@ export interface TlsAcceptorOptions {
   readonly certificates: Certificates;
   /** `optional`: clients needn't send a certificate, but an invalid one is refused. */
   readonly clientCertificates: 'required' | 'optional' | 'none';
+  /** Called in each pass of the event loop in which a waiting handshake has its turn. */
+  onNext?(): void;
   /** Called after a handshake. */
   onAccepted(socket: TLSSocket, below: Socket): void;
   /** Called if the client doesn't start with a TLS handshake. By default, the connection fails. */
@@ -132,6 +134,7 @@ export class TlsAcceptor {
   }
 
   #beginNext(): void {
+    this.#options.onNext?.();
     const next = this.#ready.shift();
     if (next?.socket.destroyed === false) {
       const [oldest] = this.#begun;

@@ -266,3 +266,28 @@ describe('large replies', () => {
     expect(flushed).toEqual(['Xab, more', 'Y, more', 'Z, done']);
   });
 });
+
+describe('while connections arrive', () => {
+  /** Returns the length of each turn of a saturated node. Each `+` admits a connection. */
+  function measureTurns(admissions: string): number[] {
+    const loop = new Loop();
+    const { turn, clock } = loop;
+    turn.enqueue(loop.worker('load', Number.POSITIVE_INFINITY, 100));
+    return [...admissions].map((mark) => {
+      const beganMicros = clock.micros;
+      if (mark === '+') turn.noteAdmission();
+      turn.runWaiting();
+      turn.next();
+      return clock.micros - beganMicros;
+    });
+  }
+
+  test('in every turn, turns are short until one admits none', () => {
+    const lengths = measureTurns(`${'+'.repeat(limits.admittingTurnCountMin + 1)}--`);
+    expect(lengths.slice(-4)).toEqual([20_000, 500, 500, 20_000]);
+  });
+
+  test('one after the other, as for every command of a script, turns stay long', () => {
+    expect(new Set(measureTurns('+++-'.repeat(10)))).toEqual(new Set([20_000]));
+  });
+});
