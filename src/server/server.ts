@@ -104,8 +104,8 @@ export class Server implements ServerPort {
     });
     this.users = createUsers(config);
     this.usersFile = new UsersFileWatch(this.users, log);
-    const monotonicMs = (): number => performance.now();
-    this.discovery = new Discovery({ config, log, view: () => this.cluster, monotonicMs });
+    const view = (): ClusterView => this.cluster;
+    this.discovery = new Discovery({ config, log, view, monotonicMs, deliveries });
     this.config = {
       match: (patterns, meter) => config.match(patterns, meter),
       set: (pairs) =>
@@ -243,4 +243,8 @@ function findSettingMatcher(
     `${setting} has too many or too complex patterns, which slows down every lock: ` +
     "use fewer patterns, or prefixes with one star at the end, such as 'lock:*'";
   return findMatcher(config.text(setting), () => log.warn({ setting }, message));
+}
+
+function monotonicMs(): number {
+  return performance.now();
 }

@@ -12,6 +12,7 @@ import { checkMs, Discovery, strandedMs } from '../../src/server/discovery.ts';
 import { switchDelayMs } from '../../src/workarounds/ioredis.ts';
 import { configurationChannel } from '../../src/workarounds/stackexchange-redis.ts';
 import { ClusterServer, groupsOf, nodeOf, viewOf } from '../commands/server/cluster-server.ts';
+import { noDeliveries, StillClock, turnBy } from '../scheduler/turn-clock.ts';
 import type { TestClient } from './test-server.ts';
 
 const commands = createCommandTable(allCommands);
@@ -24,16 +25,18 @@ class Observed {
     nodes: () => this.view.nodes(),
     groups: () => this.view.groups(),
   });
-  readonly discovery = new Discovery({
-    config: new Config(new Map()),
-    log: { warn: () => undefined },
-    view: () => this.view,
-    monotonicMs: () => this.#nowMs,
-  });
+  readonly discovery: Discovery;
   readonly #clients: TestClient[] = [];
   #nowMs = 0;
 
-  constructor() {
+  constructor(deliveries = turnBy(new StillClock()).deliveries) {
+    this.discovery = new Discovery({
+      config: new Config(new Map()),
+      log: { warn: () => undefined },
+      view: () => this.view,
+      monotonicMs: () => this.#nowMs,
+      deliveries,
+    });
     Object.assign(this.server.server, { discovery: this.discovery });
   }
 
@@ -301,6 +304,20 @@ describe('Sentinel', () => {
     ]);
   });
 
+  test('+switch-master for many names is sent over several turns, in order', async () => {
+    const turn = turnBy(new StillClock());
+    const node = new Observed(turn.deliveries);
+    const names = Array.from({ length: 60 }, (_, at) => `name${at}`);
+    for (const name of names) node.discovery.addMasterName(name, 'client');
+    const clients = [];
+    while (clients.length < 100) clients.push(await node.connect('SUBSCRIBE +switch-master'));
+    for (const leader of [2, 3, 3]) node.pass(switchDelayMs, [1, leader, 1]);
+    expect(turn.deliveries.size).toBe(1);
+    while (turn.deliveries.size > 0) turn.endWithoutCommands();
+    const received = await clients[99]?.readUntil((text) => text.includes('name0 '));
+    expect(received?.match(/name\d+/g)).toEqual(names.toReversed());
+  });
+
   test('+switch-master waits until clients of a crashed master have reconnected', async () => {
     const node = new Observed();
     const client = await node.connect('SUBSCRIBE +switch-master');
@@ -425,6 +442,7 @@ describe('announced addresses', () => {
       log: { warn: () => undefined },
       view: () => view,
       monotonicMs: () => 0,
+      deliveries: noDeliveries,
     });
     return discovery.addressOf(nodeOf(2, { clientHost: '127.0.0.1', ...node }), { localAddress })
       .host;

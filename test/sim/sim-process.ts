@@ -174,6 +174,10 @@ export class SimProcess implements DiskUser {
     return this.#data?.partitions;
   }
 
+  get outputPauseBytes(): number {
+    return this.#options.profile.connectionLimits.outputPauseBytes ?? limits.outputPauseBytes;
+  }
+
   get cluster(): ClusterParts['cluster'] | undefined {
     return this.#cluster?.cluster;
   }
@@ -428,7 +432,13 @@ export class SimProcess implements DiskUser {
     observer.micros = () => 0;
     return Object.assign(server, {
       timeLimit: timeLimitOf(prng),
-      discovery: new Discovery({ config, log, view: () => server.cluster, monotonicMs }),
+      discovery: new Discovery({
+        config,
+        log,
+        view: () => server.cluster,
+        monotonicMs,
+        deliveries: this.#loop.turn.deliveries,
+      }),
       wallMicros: () => 1_000 * clock.wallMs,
       randomSeed: () => prng.u32(),
     });
