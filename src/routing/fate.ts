@@ -62,7 +62,8 @@ export function timeOut(context: PartitionContext, request: Request, mayHaveRun:
 /** Answers with an error that no leader has counted. */
 export function refuse({ server }: PartitionContext, request: Request, reply: ErrorReply): void {
   const { work } = request;
-  const isForClient = 'caller' in work && work.caller.peerAddress !== '';
+  // The dispatcher counts the error of a transaction.
+  const isForClient = work.kind === 'command' && work.caller.peerAddress !== '';
   if (isForClient) server.observer.commandRefused(undefined, reply);
   request.finish(reply);
 }
