@@ -28,6 +28,8 @@ interface Visit extends Linked<Visit> {
  * idle timeout, so idle connections take no CPU time.
  */
 export class SessionRegistry implements SessionsPort {
+  /** How many sessions have lost their sockets, but still run requests. */
+  lostCount = 0;
   readonly #visits = new Map<number, Visit>();
   readonly #active = new Set<Visit>();
   /** Ordered by `sinceMs`, to within the interval of `sweep`. */

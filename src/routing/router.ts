@@ -399,6 +399,16 @@ export class Router {
     return work !== undefined && 'caller' in work ? work.caller : undefined;
   }
 
+  /** Whether this is a single server, without a cluster. */
+  get isAlone(): boolean {
+    return this.#cluster === NO_PEERS;
+  }
+
+  /** A time in which a pause of this process hardly counts. */
+  get awakeMs(): number {
+    return this.#clock.nowMs;
+  }
+
   /** Whether requests wait because this process was paused; see `Pauses`. */
   get isSettling(): boolean {
     return this.#pauses.isSettling(this.#options.turn.nowMicros);

@@ -103,3 +103,64 @@ test("a release that waited for its client to read doesn't end a newer lease", (
   cluster.run(1_000);
   expect(shownReply(other.ask('MGET', 'taken', 'kept'))).toEqual(['new', null]);
 });
+
+describe('a single server whose client has lost its socket', () => {
+  function start() {
+    const cluster = new SmallCluster({ nodeCount: 1 }).lead(1);
+    const ask = (...args: string[]) =>
+      shownReply(
+        cluster
+          .node(1)
+          .open()
+          .ask(...args),
+      );
+    ask('SET', 'lock', 'a');
+    return { cluster, ask, client: cluster.node(1).open() };
+  }
+
+  test.for([
+    [100, null],
+    [1_000, 'a'],
+  ] as const)('and has read nothing for %i ms, leaves its lock as %s', ([ms, holder]) => {
+    const { cluster, ask, client } = start();
+    sendUnread(client, 'DEL lock');
+    cluster.run(ms);
+    client.close();
+    cluster.settle();
+    expect([ask('GET', 'lock'), client.isOpen]).toEqual([holder, false]);
+  });
+
+  test('runs a release that has only just arrived behind old replies', () => {
+    const { cluster, ask, client } = start();
+    sendUnread(client);
+    cluster.run(1_000);
+    client.say('DEL lock');
+    client.close();
+    cluster.settle();
+    expect(ask('GET', 'lock')).toBe(null);
+  });
+
+  test('forgets a delay once the requests have caught up', () => {
+    const { cluster, ask, client } = start();
+    sendUnread(client, 'PING');
+    cluster.run(1_000);
+    client.read();
+    cluster.settle();
+    client.say('DEL lock');
+    client.close();
+    cluster.settle();
+    expect(ask('GET', 'lock')).toBe(null);
+  });
+
+  test('keeps only as many such connections as its limit allows', () => {
+    const { cluster, ask } = start();
+    const { services } = cluster.node(1);
+    Object.assign(services, { limits: { ...services.limits, lostCountMax: 2 } });
+    for (const count of ['2', '4']) {
+      const clients = [1, 2, 3].map(() => sendUnread(cluster.node(1).open(), 'INCR n'));
+      for (const client of clients) client.close();
+      cluster.settle();
+      expect([ask('GET', 'n'), services.registry.lostCount]).toEqual([count, 0]);
+    }
+  });
+});

@@ -1,3 +1,4 @@
+import { smallBuffers } from '../sim/profile.ts';
 import type { Edit, Mutant } from './mutant.ts';
 
 function mutant(name: string, breaks: string, nodes: number, edit: Edit): Mutant {
@@ -15,9 +16,18 @@ export const connectionMutants: readonly Mutant[] = [
   }),
   mutant('reset-drops-requests', "a reset drops the requests that haven't started", 3, {
     file: 'src/connection/connection.ts',
-    from: 'isIdle || this.#isSuspended()',
+    from: 'isIdle || isOld',
     to: 'true',
   }),
+  {
+    ...mutant('dead-client-runs', 'a single node runs the old requests of a dead client', 1, {
+      file: 'src/connection/connection.ts',
+      from: 'isIdle || isOld',
+      to: 'isIdle',
+    }),
+    catcher: 'async-waits',
+    profile: { faults: [], connectionLimits: smallBuffers },
+  },
   mutant('half-close-cancels', 'a half-close loses the element that a wait has just got', 3, {
     file: 'src/routing/client-waits.ts',
     from: '(mayBeGone && isLock)',

@@ -71,6 +71,7 @@ export const generalInvariants = [
   // Connections and pipelines.
   'a node reads the requests that were sent',
   'a request that a node has read runs after a reset',
+  "a single node drops what a dead client's unread replies have delayed",
   'a command that took effect gets its reply while its client still reads',
   'the commands of a connection run in order',
   'only commands that were sent run',

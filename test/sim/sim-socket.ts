@@ -11,7 +11,7 @@ import { ReplyParser } from './reply-parser.ts';
 import type { Scheduler } from './scheduler.ts';
 import type { Pause, SimProcess } from './sim-process.ts';
 import { app } from './sim-users.ts';
-import { check } from './violation.ts';
+import { check, couldFail } from './violation.ts';
 
 export type OnReply = (reply: Reply, span: Span) => void;
 
@@ -116,6 +116,11 @@ export class SimSocket implements Socket {
   readonly #undispatchedEnds: number[] = [];
   /** Set by a reset, unless the node was closing the connection, or a request may have waited. */
   #mustDispatch = false;
+  /** Set by a reset on a single node, if unread replies have delayed the next request. */
+  #mustDrop = false;
+  /** Whether unread replies have ever stopped the connection, and since when they do now. */
+  #wasBlocked = false;
+  #blockedAtMicros = Number.POSITIVE_INFINITY;
   #dismissal: Dismissal | undefined;
 
   constructor(options: SimSocketOptions) {
@@ -242,6 +247,10 @@ export class SimSocket implements Socket {
     this.#outputBytes += text.length;
     this.#receiveLater();
     this.#needsDrain = this.unsentBytes > 0;
+    if (this.unsentBytes > (this.#process?.outputPauseBytes ?? 0)) {
+      this.#wasBlocked = true;
+      this.#blockedAtMicros = this.#options.scheduler.nowMicros;
+    }
     return !this.#needsDrain;
   }
 
@@ -293,6 +302,7 @@ export class SimSocket implements Socket {
     const request = this.#unanswered[this.#readCount];
     const isSame = request?.args.every((arg, at) => arg === args[at]) === true;
     check(isSame, 'a node reads the requests that were sent', () => args.join(' '));
+    if (this.#mustDrop) check(false, dropsUnread, () => args.join(' '));
     this.#readCount += 1;
     this.#undispatchedEnds.shift();
     request.readAtMicros = this.#options.scheduler.nowMicros;
@@ -372,9 +382,22 @@ export class SimSocket implements Socket {
     this.#noteHangUp();
     this.#process?.deliver(() => {
       const mayWait = this.#unanswered.some(({ args }) => args.some((arg) => waitWord.test(arg)));
-      this.#mustDispatch ||= this.#connection?.closing === false && !mayWait;
+      const mayDrop = this.#process?.cluster === undefined && this.#wasBlocked;
+      this.#mustDispatch ||= this.#connection?.closing === false && !mayWait && !mayDrop;
+      this.#mustDrop ||= mayDrop && this.#isLongBlocked();
+      if (this.#mustDrop) couldFail(dropsUnread);
       this.#connection?.loseSocket('connection error');
     });
+  }
+
+  /** Whether a request that the node has read has been waiting for a second of unread replies. */
+  #isLongBlocked(): boolean {
+    const [end = Number.POSITIVE_INFINITY] = this.#undispatchedEnds;
+    const arrivedAtMicros = this.#unanswered[this.#readCount]?.arrivesAtMicros ?? 0;
+    const sinceMicros = Math.max(this.#blockedAtMicros, arrivedAtMicros);
+    const wasPaused = this.#process?.pauses.some(({ untilMicros }) => untilMicros >= sinceMicros);
+    const isLong = this.#options.scheduler.nowMicros - sinceMicros > 1_000_000;
+    return end <= this.#takenBytes && isLong && wasPaused === false;
   }
 
   #checkDispatched(): void {
@@ -441,6 +464,7 @@ export class SimSocket implements Socket {
     }
     if (this.unsentBytes > 0 || !this.#needsDrain) return;
     this.#needsDrain = false;
+    this.#blockedAtMicros = Number.POSITIVE_INFINITY;
     this.#process?.deliver(() => {
       this.#connection?.drained();
       this.#onSent?.();
@@ -461,3 +485,5 @@ function circumstancesOf({ findCircumstances }: SentRequest): Circumstances {
   if (findCircumstances === undefined) throw new RangeError('the node has not read the request');
   return findCircumstances();
 }
+
+const dropsUnread = "a single node drops what a dead client's unread replies have delayed";
