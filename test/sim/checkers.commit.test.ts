@@ -2,7 +2,7 @@ import { describe, expect, test } from 'vitest';
 import { NOT_REPORTED } from '../../src/commands/connection/work.ts';
 import { packStrings } from '../../src/keyspace/collections/packed.ts';
 import { encodeEffects } from '../../src/keyspace/effect.ts';
-import { encodeClientGrant } from '../../src/keyspace/grant.ts';
+import { acquiredId, encodeClientGrant } from '../../src/keyspace/grant.ts';
 import { leaseOf, NEVER, tokenOf } from '../../src/keyspace/lease.ts';
 import { encodeConfiguration } from '../../src/raft/configuration.ts';
 import {
@@ -378,7 +378,7 @@ describe('QueueChecker', () => {
 
   test.each([
     ['a client that overtakes another one', 'w2'],
-    ['a newcomer that overtakes the queue', ''],
+    ['a newcomer that overtakes the queue', acquiredId],
     ['a newcomer with WAIT that overtakes the queue', 'w3'],
   ])('detects %s', (_, requestId) => {
     expect(() => grant('second', requestId, ['w1', 'w2'])).toThrow('in the order of the queue');
