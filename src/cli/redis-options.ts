@@ -70,7 +70,7 @@ function endsWithShortHelp(command: Command, args: readonly string[]): boolean {
   return subcommand ? endsWithShortHelp(subcommand, rest) : args.length === 1 && args[0] === '-h';
 }
 
-/** Ignores a `--help` that belongs to a job, or to the command that `call` sends. */
+/** Ignores a `--help` after `--`, or in the command that `call` sends. */
 function hasLongHelp(command: Command, args: readonly string[]): boolean {
   const at = args.findIndex((word) => findSubcommand(command, word));
   const subcommand = findSubcommand(command, args[at] ?? '');

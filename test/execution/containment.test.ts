@@ -34,7 +34,7 @@ afterEach(() => void vi.restoreAllMocks());
 describe('a command that throws', () => {
   test('gets an error that names the leader, and is not repeated there or elsewhere', () => {
     const cluster = new FailingCluster();
-    const acquire = vi.spyOn(Keyspace.prototype, 'acquire').mockImplementation(fail);
+    const acquire = vi.spyOn(Keyspace.prototype, 'lock').mockImplementation(fail);
     const answer = cluster.node(2).open().say('KLOCK k me 1000');
     cluster.run(10_000);
     expect(plainReply(answer)).toBe(
@@ -199,7 +199,7 @@ describe('a command that throws', () => {
 
 describe('a bug still ends the process', () => {
   test('in every harness that does not ask to survive it', () => {
-    vi.spyOn(Keyspace.prototype, 'acquire').mockImplementation(fail);
+    vi.spyOn(Keyspace.prototype, 'lock').mockImplementation(fail);
     expect(() => openSingle().ask('KLOCK', 'k', 'me', '1000')).toThrow('injected');
     vi.spyOn(Examination.prototype, 'run').mockImplementation(fail);
     expect(() => openSingle().ask('GET', 'k')).toThrow('injected');
