@@ -78,6 +78,7 @@ export class Turn {
   /** Whether a connection was admitted in this turn, and in how many in a row before it. */
   #hasAdmitted = false;
   #admittingCount = 0;
+  #microsMax: number = limits.turnMicrosMax;
 
   constructor(options: TurnOptions) {
     const { clock, isFull, requestEnd } = options;
@@ -102,9 +103,7 @@ export class Turn {
   get isOver(): boolean {
     const { clock, isFull } = this.#options;
     const lastedMicros = clock.micros - (this.#beganMicros ?? clock.micros);
-    const isAdmitting = this.#admittingCount >= limits.admittingTurnCountMin;
-    const microsMax = isAdmitting ? limits.admittingTurnMicrosMax : limits.turnMicrosMax;
-    return lastedMicros >= microsMax || isFull();
+    return lastedMicros >= this.#microsMax || isFull();
   }
 
   /** Whether a worker may run commands at once, because none is waiting that has to go first. */
@@ -234,8 +233,7 @@ export class Turn {
   /** Ends the turn after its effects are proposed. The next command starts a new one. */
   next(): void {
     this.#beganMicros = undefined;
-    this.#admittingCount = this.#hasAdmitted ? this.#admittingCount + 1 : 0;
-    this.#hasAdmitted = false;
+    if (this.#hasAdmitted || this.#admittingCount > 0) this.#followAdmissions();
     this.deliveries.renewBudget();
     this.http.renewBudget();
     this.unauthenticated.renewBudget();
@@ -250,6 +248,13 @@ export class Turn {
       queue.renewBudget();
       if (queue.size > 0) this.#options.requestEnd();
     }
+  }
+
+  #followAdmissions(): void {
+    this.#admittingCount = this.#hasAdmitted ? this.#admittingCount + 1 : 0;
+    this.#hasAdmitted = false;
+    const isAdmitting = this.#admittingCount >= limits.admittingTurnCountMin;
+    this.#microsMax = isAdmitting ? limits.admittingTurnMicrosMax : limits.turnMicrosMax;
   }
 
   /** Whether the next turn can run queued commands. */
