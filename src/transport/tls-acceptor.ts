@@ -45,6 +45,9 @@ interface Handshake {
   /** The port's choice, which applies again after the handshake. */
   readonly allowHalfOpen: boolean;
   readonly cancelDeadline: () => void;
+  readonly onLeft: () => void;
+  /** What the client had sent when it became ready. */
+  hello?: Buffer;
 }
 
 /**
@@ -90,6 +93,7 @@ export class TlsAcceptor {
       address: socket.remoteAddress ?? '',
       startedAtMs: performance.now(),
       allowHalfOpen: socket.allowHalfOpen,
+      onLeft: () => socket.destroy(),
       cancelDeadline: setReadDeadline(limits.tlsHandshakeMs, () => {
         this.#fail(handshake, `not completed within ${limits.tlsHandshakeMs} ms`);
       }),
@@ -130,7 +134,13 @@ export class TlsAcceptor {
       return onPlain(socket);
     }
     if (socket.readableLength > helloBytesMax) return this.#fail(handshake, 'message too long');
-    if (this.#ready.push(handshake) === 1) setImmediate(() => this.#beginNext());
+    // After a long wait for its turn, the client may have left. The next pass then reads the end
+    // of its input, which a socket reports only if it has no unread bytes.
+    handshake.hello = socket.read();
+    socket.on('end', handshake.onLeft);
+    setImmediate(() => {
+      if (this.#ready.push(handshake) === 1) setImmediate(() => this.#beginNext());
+    });
   }
 
   #beginNext(): void {
@@ -143,6 +153,7 @@ export class TlsAcceptor {
       this.#begun.add(next);
       // Otherwise the handshake of a client that has disconnected would wait for its deadline.
       next.socket.allowHalfOpen = false;
+      next.socket.off('end', next.onLeft).unshift(next.hello);
       this.#server.emit('connection', next.socket);
     }
     if (this.#ready.length > 0) setImmediate(() => this.#beginNext());
