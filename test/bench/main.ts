@@ -25,6 +25,7 @@ import {
   writePages,
   zooKeeperLines,
 } from './pages.ts';
+import { measureReconnects } from './reconnects.ts';
 import { measureRecovery, type RecoveryResult } from './recovery.ts';
 import { costTable, ratiosOf, recoveryTable, throughputTable } from './report.ts';
 import { findValkeyVersion, measureTargets } from './targets.ts';
@@ -55,8 +56,9 @@ async function run(options: BenchOptions): Promise<boolean> {
     print(`\n${table(await measureDistance(options))}\n`);
     return true;
   }
-  if (options.parts === 'waits') {
-    print(`\n${table(await measureWaits(options, progress))}\n`);
+  if (options.parts === 'waits' || options.parts === 'reconnects') {
+    const measure = options.parts === 'waits' ? measureWaits : measureReconnects;
+    print(`\n${table(await measure(options, progress))}\n`);
     return true;
   }
   if (options.parts === 'doctor') return await runDoctorPart(options);

@@ -19,6 +19,8 @@ export interface BenchOptions {
   readonly heldTtlMs: number;
   /** The number of waits in each row of `--waits`. */
   readonly waitCounts: readonly number[];
+  /** The number of clients of `--reconnects`. */
+  readonly reconnectCount: number;
   /** Where to write the results as JSON, if anywhere. */
   readonly jsonFile: string | undefined;
   /** If set, nothing is measured, and the results in these files go into the documentation. */
@@ -33,6 +35,7 @@ export interface BenchOptions {
     | 'failover'
     | 'distance'
     | 'waits'
+    | 'reconnects'
     | 'doctor'
     | 'docs'
     | 'zookeeper'
@@ -78,6 +81,7 @@ export const usage = `npm run bench -- [options]
                        --preferred-leaders (Linux only)
   --waits              measure only the idle cost and a failover with up to 64,000 waits
                        (--seconds 5; Linux only)
+  --reconnects         measure only how soon a saturated server admits 3,000 clients
   --doctor             measure only workers that release late, with and without the guard,
                        and the memory for --leases expired keys; with --compare, for both builds
   --holds N            holds of each of these workers, 0 skips them (40)
@@ -114,6 +118,7 @@ const flags = {
   failover: { type: 'boolean', default: false },
   distance: { type: 'boolean', default: false },
   waits: { type: 'boolean', default: false },
+  reconnects: { type: 'boolean', default: false },
   doctor: { type: 'boolean', default: false },
   holds: { type: 'string' },
   forwarded: { type: 'boolean', default: false },
@@ -156,6 +161,7 @@ export function parseOptions(args: readonly string[]): BenchOptions {
     heldLocks: fallback.heldLocks,
     heldTtlMs: fallback.heldTtlMs,
     waitCounts: fallback.waitCounts,
+    reconnectCount: fallback.reconnectCount,
     jsonFile: values.json,
     reportFiles: values.report?.split(','),
     recoveryOnly: values.recovery,
@@ -192,6 +198,7 @@ function partsOf(
   if (values.failover) return 'failover';
   if (values.distance) return 'distance';
   if (values.waits) return 'waits';
+  if (values.reconnects) return 'reconnects';
   if (values.doctor) return 'doctor';
   if (values.single || values.recovery) return 'single';
   return values.cluster ? 'cluster' : 'both';
@@ -223,6 +230,7 @@ const full = {
   heldLocks: 20_000,
   heldTtlMs: 10_000,
   waitCounts: [0, 1_000, 10_000, 32_000, 64_000],
+  reconnectCount: 3_000,
   kills: 30,
   idleSeconds: 20,
 };
@@ -241,6 +249,7 @@ const quick = {
   heldLocks: 100,
   heldTtlMs: 3_000,
   waitCounts: [0, 50],
+  reconnectCount: 20,
   kills: 1,
   idleSeconds: 1,
 };

@@ -31,7 +31,7 @@ const startMsMax = 120_000;
 const replyMsMax = 60_000;
 
 /** AOF rewrites are disabled. They would slow Redis down, and aren't part of the comparison. */
-const durableRedis = [
+export const durableRedis = [
   ...['--appendonly', 'yes', '--appendfsync', 'always'],
   ...['--auto-aof-rewrite-percentage', '0'],
 ];
