@@ -1,11 +1,8 @@
 import type { Duplex } from 'node:stream';
 import type { ByteString } from '../base/byte-string.ts';
-import {
-  Connection,
-  type ConnectionOrigin,
-  type ConnectionServices,
-} from '../connection/connection.ts';
+import { Connection, type ConnectionOrigin } from '../connection/connection.ts';
 import type { Socket } from '../connection/replies.ts';
+import type { ConnectionServices } from '../connection/services.ts';
 import type { ClientEnd } from '../http/connection.ts';
 import { isTimeout } from './keep-alive.ts';
 

@@ -19,7 +19,7 @@ import {
   userDb,
 } from '../commands/users/users.ts';
 import type { Config } from '../config/config.ts';
-import type { ConnectionServices } from '../connection/connection.ts';
+import type { ConnectionServices } from '../connection/services.ts';
 import { decodeEffects, type Effect } from '../keyspace/effect.ts';
 import type { RunningNode } from '../node/node.ts';
 import type { Partition } from '../partition/partition.ts';

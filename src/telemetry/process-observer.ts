@@ -13,7 +13,7 @@ import {
   type MonitorsPort,
   type SessionPort,
 } from '../commands/context.ts';
-import type { ConnectionObserver } from '../connection/connection.ts';
+import type { ConnectionObserver } from '../connection/services.ts';
 import type { DoctorEvent } from '../policies/doctor/finding.ts';
 import type { ErrorReply, Reply } from '../resp/reply.ts';
 import { DoctorLog } from './doctor-log.ts';

@@ -6,7 +6,7 @@ import { type CommandTable, createCommandTable } from '../../src/commands/comman
 import type { ServerPort } from '../../src/commands/context.ts';
 import { clusterOf } from '../../src/commands/server/cluster-view.ts';
 import { Config } from '../../src/config/config.ts';
-import type { ConnectionLimits } from '../../src/connection/connection.ts';
+import type { ConnectionLimits } from '../../src/connection/services.ts';
 import type { PeerPort } from '../../src/execution/forwarding-protocol.ts';
 import { CommittedState } from '../../src/keyspace/committed-state.ts';
 import { Keyspace } from '../../src/keyspace/keyspace.ts';

@@ -1,6 +1,6 @@
 import { limits } from '../../src/base/limits.ts';
 import { timing } from '../../src/base/timing.ts';
-import type { ConnectionLimits } from '../../src/connection/connection.ts';
+import type { ConnectionLimits } from '../../src/connection/services.ts';
 import type { Prng } from '../harness/prng.ts';
 import { type ClientFaultKind, clientFaultKinds } from './client/client-faults.ts';
 import type { Workload } from './client/jobs.ts';
