@@ -2,7 +2,7 @@ import { describe, expect, onTestFinished, test, vi } from 'vitest';
 import { limits } from '../../src/base/limits.ts';
 import { Request } from '../../src/execution/request.ts';
 import { replicaOf } from '../../src/raft/types.ts';
-import { SmallCluster } from '../harness/small-cluster.ts';
+import { SmallCluster, tickMs } from '../harness/small-cluster.ts';
 import { stateOf, take, talk, waitFor } from './wire.ts';
 
 function lower(lowered: Partial<Record<keyof typeof limits, number>>): void {
@@ -33,6 +33,58 @@ test('no tick looks at a wait to which nothing happens', () => {
     .flatMap(({ mock }) => mock.contexts)
     .filter((each) => (each as Request).mayWait);
   expect(waits).toHaveLength(0);
+});
+
+describe('waits that time out together on a follower', () => {
+  const quota = 16;
+  /** One quota in the tick, and another one in the queue of workers. */
+  const countPerTurnMax = 2 * quota;
+
+  /** `runTurn` runs one turn of the follower, while the cluster's clock advances by `ms`. */
+  function startWaiting(count: number) {
+    lower({ requestsPerTurnMax: quota });
+    const cluster = new SmallCluster().lead(1);
+    const follower = cluster.node(2);
+    const client = follower.open();
+    talk(cluster.node(3).open(), 'KLOCK a me 600000');
+    for (let id = 0; id < count; id += 1) client.say(`KLOCK a x${id} 1000 WAIT 1000 ASYNC ${id}`);
+    expect(talk(client).match(/QUEUED/g)?.length).toBe(count);
+    cluster.run(1_000 - tickMs);
+    const runTurn = (ms: number): void => {
+      const { turnCount } = follower;
+      follower.runPass(() => {
+        // The waits of a silent connection would be passed over.
+        client.say('PING');
+        cluster.run(ms).settle();
+      });
+      while (follower.turnCount === turnCount) follower.runPass(() => undefined);
+    };
+    return { cluster, client, runTurn };
+  }
+
+  test('are examined a few in each turn', () => {
+    const { cluster, runTurn } = startWaiting(50 * quota);
+    const spy = vi.spyOn(Request.prototype, 'wait', 'get');
+    onTestFinished(() => spy.mockRestore());
+    const counts = Array.from({ length: 60 }, (_, turn) => {
+      spy.mockClear();
+      runTurn(turn < 2 ? tickMs : 0);
+      return new Set(spy.mock.contexts).size;
+    });
+    expect(Math.max(...counts)).toBeLessThanOrEqual(countPerTurnMax);
+    expect(stateOf(cluster, 'a')).toBe('me +0');
+  });
+
+  test('all get nil, even if ending them takes longer than the wait for a leader', () => {
+    const turnCount = limits.leaderWaitMs / tickMs + 20;
+    const count = countPerTurnMax * turnCount;
+    const { cluster, client, runTurn } = startWaiting(count);
+    for (let turn = 0; turn < turnCount; turn += 1) runTurn(tickMs);
+    cluster.run(1_000);
+    const pollCount = Math.ceil(count / limits.polledWaitCountMax);
+    const results = talk(client, ...Array(pollCount).fill('KPOLL'));
+    expect(results.match(/\$-1/g)?.length).toBe(count);
+  });
 });
 
 describe('waits that return after a failover', () => {
