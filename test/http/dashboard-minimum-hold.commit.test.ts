@@ -1,22 +1,14 @@
-import { launch } from 'puppeteer-core';
-import { expect, onTestFinished, test } from 'vitest';
+import { expect, test } from 'vitest';
 import { runFencepost } from '../harness/run-command.ts';
-import { executablePath, lacksChromium } from './chromium.ts';
-import { HttpServer } from './http-client.ts';
+import { lacksChromium, startServerAndBrowser } from './chromium.ts';
 
 test.skipIf(lacksChromium())(
   'the dashboard distinguishes a minimum hold from an abandoned lock',
   { tags: 'nightly', timeout: 120_000 },
   async () => {
-    const http = await HttpServer.start();
-    onTestFinished(async () => void (await http.stop()));
-    const browser = await launch({ executablePath, args: ['--no-sandbox'] });
-    onTestFinished(() => browser.close());
-    const page = await browser.newPage();
+    const { http, page, texts } = await startServerAndBrowser();
     const env = { FENCEPOST_PORT: String(http.process.port) };
     const fencepost = (line: string) => runFencepost(line.split(' '), { env });
-    const texts = (selector: string) =>
-      page.$$eval(selector, (all) => all.map((each) => each.textContent));
 
     await fencepost('run ended --hold-at-least 3s -- true');
     await page.goto(http.url);

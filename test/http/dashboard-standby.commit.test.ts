@@ -1,17 +1,12 @@
-import { launch } from 'puppeteer-core';
 import { expect, onTestFinished, test } from 'vitest';
 import { FencepostClient } from '../../src/client/client.ts';
-import { executablePath, lacksChromium } from './chromium.ts';
-import { HttpServer } from './http-client.ts';
+import { lacksChromium, startServerAndBrowser } from './chromium.ts';
 
 test.skipIf(lacksChromium())(
   "the dashboard distinguishes an election's standby from a blocked client",
   { tags: 'nightly', timeout: 120_000 },
   async () => {
-    const http = await HttpServer.start();
-    onTestFinished(async () => void (await http.stop()));
-    const browser = await launch({ executablePath, args: ['--no-sandbox'] });
-    onTestFinished(() => browser.close());
+    const { http, page, texts } = await startServerAndBrowser();
     const client = new FencepostClient({ nodes: [`127.0.0.1:${http.process.port}`] });
     const elections = [1, 2].map(() => client.elect('scheduler', { onElected: () => undefined }));
     await expect.poll(async () => (await client.get('scheduler'))?.waiters).toBe(1);
@@ -21,9 +16,6 @@ test.skipIf(lacksChromium())(
       await Promise.allSettled([client.close(), wait, ...elections]);
     });
 
-    const page = await browser.newPage();
-    const texts = (selector: string) =>
-      page.$$eval(selector, (all) => all.map((each) => each.textContent));
     await page.goto(http.url);
     await expect.poll(() => texts('.attention a.name'), { timeout: 60_000 }).toEqual(['report']);
     expect(await texts('a.name')).toContain('scheduler');
