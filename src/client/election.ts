@@ -114,7 +114,7 @@ async function serveTerm(
       throw failure;
     }
   };
-  // After a release, no signal tells `onElected` to return, so it must not outlast the election.
+  // After a release, no signal can stop `onElected`, so it must not outlast the election.
   const term = new AbortController();
   const abandoned = lost.then(() =>
     untilAborted(lock.signal.aborted ? [] : [signal, client.closed], term.signal),

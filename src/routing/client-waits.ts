@@ -172,7 +172,7 @@ export class ClientWaits {
     for (let left = this.#turn.quota; left > 0 && !this.#turn.isOver; left -= 1) {
       const request = this.#resting.takeDue(nowMs);
       if (request === undefined) return;
-      // The time that it has spent behind the others says nothing about its leader.
+      // Ending the earlier waits takes time, which must not count as a delay of the leader.
       if (request.state === 'parked') request.deadlineMs = nowMs + limits.leaderWaitMs;
       this.#watched.add(request);
       this.#examine(request);

@@ -13,9 +13,9 @@ interface Line {
  * The waits of one partition that have a ticket, and have to reach a leader's queue again: after a
  * failover, or after their connection was silent.
  *
- * Tens of thousands can return at once, and extensions would expire behind them. So only a few are
- * in flight at a time, and the others cost nothing until it is their turn. The locks take turns,
- * and each begins with its oldest wait, which is the one that a newcomer could pass.
+ * Tens of thousands can return at once, and would delay extensions until their leases expire. So
+ * only a few are in flight at a time, and the others cost nothing until it is their turn. The locks
+ * take turns, and each begins with its oldest wait, which is the one that a newcomer could pass.
  */
 export class ReturningWaits {
   /** By the name of their lock, in the order in which they get their next turn. */
