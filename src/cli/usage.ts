@@ -53,8 +53,8 @@ export function checkUsage(program: Command, args: readonly string[]): void {
  * Runs the command that the arguments select.
  *
  * @param given the arguments before redis-cli's options were moved and translated
- * @throws FencepostError `BAD_OPTION` if the command is one of the server, or if `-h` has shown the
- * help but may have lost its host
+ * @throws FencepostError `BAD_OPTION` if the command is one of the server, if `-h` has shown the
+ * help but may have lost its host, or in the place of a refusal that may quote a job's argument
  */
 export async function runProgram(
   program: Command,
@@ -62,7 +62,7 @@ export async function runProgram(
 ): Promise<void> {
   await suggestCall(program, args[0] ?? '');
   try {
-    await program.parseAsync(args, { from: 'user' });
+    await parseWithoutQuotingJob(program, args);
   } catch (failure) {
     const showedHelp =
       failure instanceof CommanderError && failure.code === 'commander.helpDisplayed';
@@ -80,6 +80,37 @@ async function suggestCall(program: Command, word: string): Promise<void> {
   if ((await findArity(word)) === undefined) return;
   const problem = `unknown command '${word}': did you mean 'fencepost call ${word}'?`;
   throw new FencepostError('BAD_OPTION', problem);
+}
+
+/**
+ * In `run NAME job --key SECRET`, `run` takes a value that may be the job's secret. Many checks
+ * quote a value that they refuse, or a part of it, so one message replaces all their errors.
+ */
+async function parseWithoutQuotingJob(program: Command, args: readonly string[]): Promise<void> {
+  const command = findSubcommand(program, args[0] ?? '');
+  const own = command === undefined ? [] : splitArguments(command, args.slice(1));
+  const taken = own.filter((each) => each.isInJob && hasValue(each));
+  // Commander prints its errors before it throws them.
+  if (taken.length > 0) command?.configureOutput({ outputError: () => {} });
+  try {
+    await program.parseAsync(args, { from: 'user' });
+  } catch (failure) {
+    if (taken.length === 0 || !isRefusal(failure)) throw failure;
+    const flags = listOf([...new Set(taken.map(({ flag = '' }) => flag))], 'or');
+    const reason = `the reason is hidden, because the value of ${flags} may be a secret`;
+    throw new FencepostError('BAD_OPTION', `invalid arguments; ${reason}: ${SEPARATE_JOB}`);
+  }
+}
+
+const SEPARATE_JOB = "write -- before the command, and the options of 'run' before the --";
+
+function hasValue({ flag, words }: Argument): boolean {
+  return flag !== undefined && words.join(' ') !== flag;
+}
+
+function isRefusal(failure: unknown): boolean {
+  if (failure instanceof CommanderError) return failure.exitCode !== 0;
+  return failure instanceof FencepostError && failure.code === 'BAD_OPTION';
 }
 
 function findCommandProblem(
@@ -143,11 +174,10 @@ function findOptionProblem(
   const own = splitArguments(command, args);
   const misplaced = own.find((each) => each.isInJob && !mayFollowJob(command, each));
   if (misplaced !== undefined) {
-    const advice = "write -- before the command, and the options of 'run' before the --";
     // An option that only the job knows may be a secret.
     const { flag = '' } = misplaced;
     const isOwn = findOption(command, flag) !== undefined || redisFlags.has(flag);
-    return `${isOwn ? `option '${flag}'` : 'an option'} follows the command: ${advice}`;
+    return `${isOwn ? `option '${flag}'` : 'an option'} follows the command: ${SEPARATE_JOB}`;
   }
   const wantsHelp = own.some(({ words }) => isHelp(words[0] ?? ''));
   const unknown = wantsHelp ? [] : own.flatMap((each) => (each.isUnknown ? [each.lastFlag] : []));
@@ -207,9 +237,7 @@ function warnOfTakenOptions(own: readonly Argument[]): void {
   const before = lineOf(own.filter(({ isInJob }) => !isInJob));
   const program = `${lineOf(job.slice(0, 1))} ...`;
   const flags = taken.map(({ flag }) => `'${flag}'`).join(', ');
-  const options = taken
-    .map(({ flag, words }) => (words.join(' ') === flag ? flag : `${flag} ...`))
-    .join(' ');
+  const options = taken.map((each) => (hasValue(each) ? `${each.flag} ...` : each.flag)).join(' ');
   const lines = [
     `fencepost: warning: 'run' has taken ${flags}, which the command doesn't get`,
     `  for 'run', write:       fencepost run ${before} ${options} -- ${program}`,
@@ -250,9 +278,9 @@ function ownersOf(group: Command, flag: string): readonly string[] {
 
 const listedCountMax = 4;
 
-function listOf(commands: readonly string[], conjunction: 'and' | 'or'): string {
-  const names = commands.slice(0, listedCountMax).map((name) => `'${name}'`);
-  if (commands.length > names.length) names.push('others');
+function listOf(all: readonly string[], conjunction: 'and' | 'or'): string {
+  const names = all.slice(0, listedCountMax).map((name) => `'${name}'`);
+  if (all.length > names.length) names.push('others');
   const last = names.pop();
   return names.length === 0 ? `${last}` : `${names.join(', ')} ${conjunction} ${last}`;
 }

@@ -5,6 +5,7 @@ import { Command } from 'commander';
 import { afterAll, afterEach, beforeAll, describe, expect, onTestFinished, test, vi } from 'vitest';
 import { writeError } from '../../src/cli/exit-codes.ts';
 import { createProgram, main } from '../../src/cli/main.ts';
+import { runFencepost } from '../harness/run-command.ts';
 import { runMain } from '../harness/run-main.ts';
 import { type ServerProcess, startServer } from '../harness/server-process.ts';
 
@@ -221,6 +222,28 @@ test.each([
   expect([code, stderr]).toEqual([expected, expect.stringMatching(/./)]);
   expect(stdout + stderr).not.toContain(password);
 });
+
+test.each([
+  ...'key cert cacert requirepass-file port db timeout ttl wait hold-at-least limit'
+    .split(' ')
+    .map((name) => `--${name} ${password}`),
+  `--key=${password}`,
+  `--url https://localhost/${password}`,
+  `--node localhost:1,localhost:${password}`,
+])('run hides why it refuses the job `./dump %s`', async (option) => {
+  const { code, stdout, stderr } = await runFencepost(`run x ./dump ${option}`.split(' '));
+  const advice = new RegExp(`the value of '${option.split(/[ =]/)[0]}' .*: write -- before`);
+  expect([code, stderr]).toEqual([64, expect.stringMatching(advice)]);
+  expect(stdout + stderr).not.toContain(password);
+});
+
+test.each(['run x --ttl soon ./dump --tls', 'run x --ttl soon -- ./dump --key k'])(
+  '`fencepost %s` quotes the invalid value, because it takes none from the job',
+  async (line) => {
+    const stderr = expect.stringContaining("'soon' is invalid");
+    expect(await parse(line.split(' '))).toMatchObject({ code: 64, stderr });
+  },
+);
 
 test('run quotes no word of the job after a late --', async () => {
   const { code, stderr } = await runMain(['run', 'x', './dump', '--', `--${password}`]);
