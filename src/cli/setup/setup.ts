@@ -5,7 +5,7 @@ import { type Draft, withDraft } from './draft.ts';
 import { addToHistory, formerMembers, hasHistory, readHistory } from './history.ts';
 import { folderOf, installCommands, writeInstallers } from './installers.ts';
 import { chooseMembers, type Member, membersOf, parseHost, peersOf } from './members.ts';
-import { checkRestoreJob } from './restore-checks.ts';
+import { checkRestoreJob, planFile } from './restore-checks.ts';
 import {
   findRestoreJob,
   removeRestoreJob,
@@ -181,9 +181,12 @@ function changeSteps(members: readonly Member[], former: readonly Member[]): str
 }
 
 function restoreSteps(lostHosts: readonly string[]): string {
-  const risk =
-    'could grant the same locks if they came back, so keep them off the network until erased';
-  const warning = lostHosts.length > 0 ? `The nodes at ${lostHosts.join(', ')} ${risk}.\n` : '';
+  const advice =
+    `The nodes at ${lostHosts.join(', ')} could grant the same locks as the restored cluster.\n` +
+    'If this restore replaces them, keep them off the network until they are erased.\n' +
+    `If it is a drill, leave them running, and first change "lost" to [] in ${planFile};\n` +
+    'see docs/operate/backup.md#rehearse-a-restore.\n';
+  const warning = lostHosts.length > 0 ? advice : '';
   const title = 'Restore the cluster. After an interruption, repeat only these commands';
   return warning + step(title, [restoreCommand, `${loadVariables} && ${apply}`]);
 }

@@ -5,7 +5,7 @@ import { createServer } from 'node:net';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { Readable } from 'node:stream';
-import { beforeAll, beforeEach, describe, expect, test, vi } from 'vitest';
+import { beforeAll, beforeEach, describe, expect, onTestFinished, test, vi } from 'vitest';
 import { exitCodes } from '../../../src/cli/exit-codes.ts';
 import { applyFolder } from '../../../src/cli/setup/apply.ts';
 import { withDraft } from '../../../src/cli/setup/draft.ts';
@@ -19,6 +19,8 @@ import { publicClusterId } from '../../../src/cluster/cluster-identity.ts';
 import { withStore } from '../../../src/recovery/restore.ts';
 import { fencepostVersion } from '../../../src/telemetry/version.ts';
 import { findFreePort } from '../../harness/free-port.ts';
+import { runFencepost } from '../../harness/run-command.ts';
+import { startServer } from '../../harness/server-process.ts';
 import { temporaryFolder } from '../../store/temporary-folder.ts';
 
 /*
@@ -239,6 +241,19 @@ describe('a restore', () => {
       await check('data');
       expect(kind()).toBe('replacement\n');
     });
+  });
+
+  test('onto other machines names the next step for a replacement and for a drill', async () => {
+    const server = await startServer();
+    onTestFinished(async () => void (await server.stop()));
+    const restore = join(folder, 'locks.backup');
+    await runFencepost(['backup', restore, '--port', String(server.port)]);
+    const text = await setUp(folder, ['1=127.0.0.9'], { restore, wait: 0 });
+    expect(text).toContain('If this restore replaces them, keep them off the network');
+    expect(text).toContain(
+      `drill, leave them running, and first change "lost" to [] in ${planFile}`,
+    );
+    expect(JSON.parse(fs.readFileSync(join(folder, planFile), 'utf8')).lost).not.toEqual([]);
   });
 
   test('no longer runs after another setup', async () => {
