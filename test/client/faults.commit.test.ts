@@ -1,8 +1,9 @@
-import { describe, expect, onTestFinished, test } from 'vitest';
+import { describe, expect, onTestFinished, test, vi } from 'vitest';
 import type { AcquireOptions } from '../../src/client/client.ts';
 import type { Lock } from '../../src/client/lock.ts';
 import type { Application } from '../sim/client/application.ts';
 import { Scene } from '../sim/client/scene.ts';
+import { SimConnection } from '../sim/client/sim-connection.ts';
 import type { Knobs } from '../sim/profile.ts';
 
 /*
@@ -194,6 +195,23 @@ test("an old refusal doesn't end a wait that another connection has queued", asy
   expect(await scene.run(other, (client) => client.get('job'))).toMatchObject({ waiters: 1 });
   await release(other, first);
   expect((await scene.finish(waiting)).token).toBeGreaterThan(first.token);
+});
+
+test('a moved wait ignores the token of an expired lease from its old connection', async () => {
+  const { scene, app, other, acquire, release, stall } = await start(1);
+  const first = await acquire(other, 'job');
+  const waiter = scene.begin(app, (client) => client.acquire('job', { ttlMs: 300, waitMs }));
+  await scene.wait(100);
+  stall(app, 4_000, 'replies');
+  await release(other, first);
+  const second = await acquire(other, 'job', { waitMs });
+  expect(second.token).toBe(first.token + 2);
+  const submit = vi.spyOn(SimConnection.prototype, 'submit');
+  onTestFinished(() => submit.mockRestore());
+  await scene.wait(10_000);
+  expect(submit.mock.calls.filter(([[name]]) => name === 'KLOCK')).toHaveLength(1);
+  await release(other, second);
+  expect((await scene.finish(waiter)).token).toBe(first.token + 3);
 });
 
 describe('a batch that fills the connection', () => {

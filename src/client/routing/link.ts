@@ -233,7 +233,7 @@ export class Link {
 
   #finish(copy: Copy, reply: unknown): void {
     copy.request.removeCopy(copy, reply === null ? 'refused' : 'answered');
-    if (reply !== null || !waitsElsewhere(copy)) this.lane.host.answer(copy, reply);
+    if (!waitsElsewhere(copy)) this.lane.host.answer(copy, reply);
   }
 
   #fail(copy: Copy, failure: unknown): void {
@@ -336,7 +336,10 @@ export class Link {
   }
 }
 
-/** The result of an old copy doesn't end a request whose wait would then stay in the queue. */
+/**
+ * The result of an old copy doesn't end a request whose wait would then stay in the queue. Even its
+ * token may be that of an expired lease. If the lease still lasts, the newer copy gets it too.
+ */
 function waitsElsewhere({ request }: Copy): boolean {
   return request.copies.some(({ waitId, link }) => waitId > 0 && link.isWorking);
 }
