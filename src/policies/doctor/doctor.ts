@@ -87,14 +87,14 @@ export class Doctor implements LockWatcher, DoctorState {
   readonly extensions: ExtensionTable;
   /** The Unix time since which this replica has all findings. */
   sinceMs = 0;
+  readonly findCommitted: FindLease;
   #host = NO_HOST;
-  readonly #findCommitted: FindLease;
   /** By `patternIdOf`; only those that have any weight. */
   readonly #habits = new Map<number, Habits>();
 
   /** @param partitionCount the partitions of a node share the limits */
   constructor(findCommitted: FindLease, partitionCount = 1) {
-    this.#findCommitted = findCommitted;
+    this.findCommitted = findCommitted;
     const partOf = (limit: number): number => limit / Math.min(partitionCount, 32);
     this.lapses = new Lapses(partOf(limits.lapseBytesMax));
     this.recent = new RecentRequests(partOf(limits.recalledRequestCountMax));
@@ -133,7 +133,7 @@ export class Doctor implements LockWatcher, DoctorState {
   /** Returns the time to live that the lease got last; undefined if that is unknown. */
   findTtlMs(lease: Lease, nowMs: number): number | undefined {
     const { db, key, value, expiresAtMs } = lease;
-    const stored = this.#findCommitted(db, key);
+    const stored = this.findCommitted(db, key);
     const committed = stored?.type === 'holders' ? findHold(stored, value) : stored;
     // An expiry that isn't committed yet has just been set.
     if (committed?.expiresAtMs !== expiresAtMs) return expiresAtMs - nowMs;
@@ -205,8 +205,8 @@ export class Doctor implements LockWatcher, DoctorState {
     try {
       this.stuck.times.granted(lease);
       if (!this.copies.mayExist(lease)) return;
-      this.copies.learn(lease, this.#findCommitted, grantedAtMs(lease));
-      this.mixed.leaseGranted(lease, this.#findCommitted);
+      this.copies.learn(lease, this.findCommitted, grantedAtMs(lease));
+      this.mixed.leaseGranted(lease, this.findCommitted);
     } catch (thrown) {
       this.#survive(thrown);
     }
@@ -231,8 +231,8 @@ export class Doctor implements LockWatcher, DoctorState {
     try {
       const { lease, next, kind, cause, isShared } = change;
       const mayBeCopy = this.copies.mayExist(lease);
-      if (mayBeCopy) this.copies.learn(lease, this.#findCommitted, change.atMs);
-      const isMinority = mayBeCopy && !this.copies.holdsLock(lease, this.#findCommitted);
+      if (mayBeCopy) this.copies.learn(lease, this.findCommitted, change.atMs);
+      const isMinority = mayBeCopy && !this.copies.holdsLock(lease, this.findCommitted);
       this.stuck.leaseChanged(change, isMinority);
       if (kind !== 'extended') this.lapses.noteEnd(lease, kind === 'released');
       if (kind === 'expired') return this.leaseExpired(lease, isShared);

@@ -17,7 +17,7 @@ import {
   type Intent,
 } from './call.ts';
 import { findAcquirer, isSameClient, isSameProcess, type Sender, senderOf } from './client.ts';
-import type { Copies } from './copies.ts';
+import type { Copies, FindLease } from './copies.ts';
 import { type Habits, isRegular } from './habits.ts';
 import type { Lapse, Lapses } from './lapses.ts';
 import type { Note } from './note.ts';
@@ -62,6 +62,7 @@ export interface DoctorState {
   readonly stuck: StuckLocks;
   readonly refusals: RefusalTable;
   readonly wallMs: number;
+  readonly findCommitted: FindLease;
   habitsOf(key: ByteString): Habits;
   findTtlMs(lease: Lease, nowMs: number): number | undefined;
   isGuarded(key: ByteString): boolean;
@@ -597,7 +598,9 @@ export class Examination {
     if (!this.#valuesOf(call).some((value) => owners.includes(value))) return false;
     // A session store that updates an expired ID with SET XX is no lapsed holder.
     const mayBeCache = !isAcquired(lapse.lease) && lapse.ending === 'expired';
-    if (mayBeCache && this.#purposeOf(call) !== 'script') return false;
+    // The receiver of a handover has stored its owner with IFEQ, and releases with KUNLOCK.
+    const isForLock = this.#purposeOf(call) === 'script' || this.#runner.isLeaseCommand(call);
+    if (mayBeCache && !isForLock) return false;
     // A constant owner, such as `1`, identifies the holder only together with its client.
     return isSameClient(lapse.holder, this.sender) || owners.some(looksRandom);
   }

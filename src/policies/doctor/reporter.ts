@@ -266,8 +266,10 @@ export class Reporter {
   /** Returns the current lease, or else the latest one that has begun and ended since the lapse. */
   #findSuccessor(lapse: Lapse, current: Lease | undefined): Rival | undefined {
     const { lease } = lapse;
-    const known = this.#request.state.lapses.find(lease.key);
-    const ended = [known?.lastReleased, known?.lastEnded];
+    const { state } = this.#request;
+    const known = state.lapses.find(lease.key);
+    // The lapses learn of an end from the log, so they lack one that isn't committed yet.
+    const ended = [known?.lastReleased, known?.lastEnded, state.findCommitted(lease.db, lease.key)];
     const last = current ?? ended.find((each) => each?.db === lease.db && each.token > lease.token);
     // A rival that got one copy while the holder still had the others was refused the lock.
     if (last === undefined || !this.#hasLostLock(lapse, grantedAtMs(last))) return undefined;

@@ -1,0 +1,25 @@
+import { expect, test } from 'vitest';
+import { Clinic, RANDOM_A, RANDOM_B } from './clinic.ts';
+
+test('a late holder has had a successor even if the end of that lease is not committed yet', () => {
+  const clinic = new Clinic().wait(100);
+  clinic.billing.say(`KLOCK k ${RANDOM_A} 1000`);
+  clinic.wait(1_500).mailer.say(`KLOCK k ${RANDOM_B} 30000`);
+  clinic.mailer.client.run('KUNLOCK', 'k', RANDOM_B);
+  clinic.billing.client.run('KUNLOCK', 'k', RANDOM_A);
+  clinic.cluster.settle();
+  expect(clinic.summary()).toEqual(['late-holder billing 1 !']);
+});
+
+test.each([
+  [`KUNLOCK k ${RANDOM_A}`, ['late-holder billing 1 !']],
+  [`KEXTEND k ${RANDOM_A} 1000`, ['late-holder billing 1 !']],
+  [`DELIFEQ k ${RANDOM_A}`, []],
+])('after a value that was stored with IFEQ has expired, %s gives %j', (line, findings) => {
+  const clinic = new Clinic().wait(100);
+  clinic.cron.say('KLOCK k in-transit 30000');
+  expect(clinic.billing.say(`SET k ${RANDOM_A} IFEQ in-transit PX 1000`)).toBe('OK');
+  clinic.wait(1_500).mailer.say(`KLOCK k ${RANDOM_B} 30000`);
+  clinic.billing.say(line);
+  expect(clinic.summary()).toEqual(findings);
+});
