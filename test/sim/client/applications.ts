@@ -246,9 +246,11 @@ export class Applications {
       openSocket: (events) => port.open({ id, prng, address: origin }, nodeId, events),
       onSent: (request) => {
         this.blame.sent(request);
+        const { args } = request;
+        if (args[0] !== 'KLOCK') return;
+        this.waits.sent(args);
         // A client whose connection has no room for another wait polls.
-        if (request.args[0] === 'KLOCK' && !request.args.includes('ASYNC'))
-          this.waits.excuse(request.args);
+        if (!args.includes('ASYNC')) this.waits.excuse(args);
       },
       onEnd: (commands, wasHealthy) => {
         if (!wasHealthy) for (const command of commands) this.waits.excuse(command);

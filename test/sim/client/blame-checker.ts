@@ -22,21 +22,19 @@ interface Ended extends OwnedHold {
   hasSuccessor: boolean;
 }
 
-/** A network without a fault is faster. */
-const delayMicros = 10_000;
-
 const blamesNoOther = 'the doctor blames only a holder that has outlived its lease';
 
 /** Checks the doctor's serious findings about the callers of the real client. */
 export class BlameChecker {
   /** The holders that the doctor has rightly blamed. */
   blamedCount = 0;
-  /** Those whose command was sent in time, but stuck on its way. No leader can know that. */
+  /** Those that have released in time, but a fault has delayed that. No leader can know it. */
   delayedCount = 0;
   /** The waiters that a fault has kept from seeing their grants before the expiry. */
   unawareCount = 0;
   readonly #options: BlameCheckerOptions;
   readonly #ended: Ended[] = [];
+  readonly #grantedAtMicros = new Map<string, number>();
   /** By owner: when its caller began to release the lock; infinite if it hasn't in time. */
   readonly #heldUntilMicros = new Map<string, number>();
   /** The holders that were still working when another client got their lock. */
@@ -56,6 +54,7 @@ export class BlameChecker {
   }
 
   granted(key: string, owner: string): void {
+    this.#grantedAtMicros.set(owner, this.#options.scheduler.nowMicros);
     for (const each of this.#ended) each.hasSuccessor ||= each.key === key && each.owner !== owner;
   }
 
@@ -85,10 +84,12 @@ export class BlameChecker {
     }
   }
 
-  /** The doctor has seen the release. After a fault, it may not remember the lease. */
+  /** The doctor has seen the release. It blames no holder whose lease has seen a failover. */
   released(hold: Hold): void {
     const ended = this.#overlapping.get(hold);
-    if (ended && this.#options.wasFlawlessSince(ended.atMicros)) this.#due.push(ended);
+    if (ended === undefined) return;
+    const grantedAtMicros = this.#grantedAtMicros.get(ended.owner) ?? 0;
+    if (this.#options.wasFlawlessSince(grantedAtMicros)) this.#due.push(ended);
   }
 
   noted({ finding, update, key }: Note): void {
@@ -117,11 +118,14 @@ export class BlameChecker {
       this.unawareCount += 1;
       return;
     }
-    const wasDelayed = requests.some(({ sentAtMicros, arrivesAtMicros, readAtMicros }) => {
-      const isStuck = arrivesAtMicros - sentAtMicros > delayMicros || readAtMicros === 0;
-      return isStuck && sentAtMicros < ended.atMicros;
+    const wasInFlight = requests.some(({ sentAtMicros, settledAtMicros }) => {
+      return sentAtMicros < ended.atMicros && settledAtMicros > ended.atMicros;
     });
-    check(wasDelayed, blamesNoOther, describe);
+    // The release of a chosen owner can't ask first, because it might then find a later lease.
+    const mayBeSentLate = ended.owner.endsWith(':chosen');
+    const sinceMicros = heldUntilMicros ?? ended.atMicros;
+    const hadFault = !wasFlawlessSince(sinceMicros) || !wasSparedSince(ended.owner, sinceMicros);
+    check(hadFault && (wasInFlight || mayBeSentLate), blamesNoOther, describe);
     this.delayedCount += 1;
   }
 

@@ -30,6 +30,8 @@ interface OpenWait extends Wait {
   readonly beganAtMicros: number;
   /** When a leader first had it in its queue, and the cluster at that time. */
   queued: { readonly order: number; readonly cluster: string | undefined } | undefined;
+  /** How often the client has sent its acquisition before that. */
+  sentCount: number;
   /** Set once it has got the lock, or has lost its place for a good reason. */
   isExcused: boolean;
 }
@@ -60,7 +62,7 @@ export class WaitChecker {
     if (wait.signal?.aborted) return;
     this.#order += 1;
     const times = { began: this.#order, beganAtMicros: this.#options.scheduler.nowMicros };
-    const open = { ...wait, ...times, uuid, queued: undefined, isExcused: false };
+    const open = { ...wait, ...times, uuid, queued: undefined, sentCount: 0, isExcused: false };
     this.#open.set(wait, open);
     this.#byUuid.set(uuid, open);
   }
@@ -87,6 +89,11 @@ export class WaitChecker {
     const versions = book.versionsBetween(key, endMicros - freeMicros, endMicros + freeMicros);
     const wasTaken = versions.some(({ lease }) => lease !== undefined);
     check(wasTaken, 'no caller times out on a free lock', () => `${caller.name}:${uuid} on ${key}`);
+  }
+
+  sent(acquisition: Words): void {
+    const wait = this.#find(acquisition);
+    if (wait !== undefined && wait.queued === undefined) wait.sentCount += 1;
   }
 
   /** Records the queue of a leader between two events. */
@@ -126,10 +133,11 @@ export class WaitChecker {
     if (wait.queued !== undefined) this.servedCount += 1;
     const cluster = this.#options.describeCluster();
     if (cluster === undefined) return;
+    // This grant may be that of an earlier copy, which found the lock free and had a slow commit.
+    const place = wait.sentCount > 1 ? wait.began : (wait.queued?.order ?? wait.began);
     for (const other of this.#open.values()) {
       if (other.queued?.cluster !== cluster || !this.#waitsFor(other, key)) continue;
-      const isNext = (wait.queued?.order ?? wait.began) < other.queued.order;
-      check(isNext, 'queued callers keep their order', () => {
+      check(place < other.queued.order, 'queued callers keep their order', () => {
         return `${owner} gets ${key} before ${other.caller.name}:${other.uuid}`;
       });
     }
