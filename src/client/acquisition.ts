@@ -6,7 +6,7 @@ import { type LockInfo, lockInfoOf } from './lock-info.ts';
 import { isTemporary } from './routing/failures.ts';
 import { type Link, queueMsMax } from './routing/link.ts';
 import type { Nodes } from './routing/nodes.ts';
-import type { Answer, PendingRequest, QueueWish } from './routing/request.ts';
+import type { Answer, Copy, PendingRequest, QueueWish } from './routing/request.ts';
 import type { Node } from './routing/topology.ts';
 import { runtime } from './runtime.ts';
 import { randomPauseMs } from './timers.ts';
@@ -94,7 +94,7 @@ export class Acquisition {
   }
 
   async #repeat(): Promise<Confirmation | Refusal> {
-    const { names, ttlMs } = this.#lease.options;
+    const { names } = this.#lease.options;
     const replyMsMin = Math.min(firstReplyMsMin, this.#nodes.replyMsMax);
     let mayWait = this.#options.waitMs > 0;
     for (let limitMsMin = replyMsMin; ; ) {
@@ -116,9 +116,8 @@ export class Acquisition {
       const { reply, sentAtMs, wasQueued, link } = answer;
       const token = findToken(reply);
       if (token !== undefined) {
-        const grant = { kind: 'grant', token, sentAtMs, node: link.lane.node } as const;
-        const isStale = wasQueued && runtime.nowMs() - sentAtMs > ttlMs * freshFraction;
-        if (!isStale && this.#lease.trustedMs(grant) > 0) return grant;
+        if (!this.#isStale({ sentAtMs, isQueued: wasQueued }))
+          return { kind: 'grant', token, sentAtMs, node: link.lane.node };
         mayWait = false;
         continue;
       }
@@ -165,7 +164,12 @@ export class Acquisition {
       if (!this.#isRefused && leftMs < firstReplyMsMin) request.limitTo(leftMs);
       this.#noteRefusal();
     };
-    return { endMs: this.#endMs, wasSent: false, onQueued };
+    return { endMs: this.#endMs, wasSent: false, onQueued, isStale: (copy) => this.#isStale(copy) };
+  }
+
+  #isStale(copy: Pick<Copy, 'sentAtMs' | 'isQueued'>): boolean {
+    const isOld = runtime.nowMs() - copy.sentAtMs > this.#lease.options.ttlMs * freshFraction;
+    return (copy.isQueued && isOld) || this.#lease.trustedMs(copy) <= 0;
   }
 
   #noteRefusal(): void {

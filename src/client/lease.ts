@@ -84,7 +84,7 @@ export class Lease implements Leftover {
   }
 
   /** Returns how much longer a grant can be trusted; 0 if no longer. */
-  trustedMs({ sentAtMs }: Confirmation): number {
+  trustedMs({ sentAtMs }: Pick<Confirmation, 'sentAtMs'>): number {
     return Math.max(0, sentAtMs + this.options.ttlMs * trustedFraction - runtime.nowMs());
   }
 

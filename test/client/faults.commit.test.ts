@@ -131,6 +131,18 @@ describe('handOver', () => {
     expect([scene.heldKeys, await lock.release()]).toEqual([[], false]);
   });
 
+  test("causes no finding if the receiver's lease expires before it has the token", async () => {
+    const { scene, app, other, acquire, stall } = await start(1);
+    const lock = await acquire(app, 'job');
+    const handover = await scene.run(app, () => lock.handOver({ ttlMs }));
+    const rival = scene.begin(app, (client) => client.acquire('job', { ttlMs, waitMs }));
+    stall(other, 900, 'replies');
+    const taken = scene.run(other, (client) => client.takeOver(handover, { ttlMs: 500 }));
+    expect(await taken).toBeNull();
+    expect((await scene.finish(rival)).token).toBeGreaterThan(lock.token);
+    await scene.wait(3_000);
+  });
+
   test('is no Redlock list, although it is repeated through several nodes', async () => {
     const { scene, app, acquire } = await start(3);
     const lock = await acquire(app, 'job');
@@ -195,6 +207,19 @@ test("an old refusal doesn't end a wait that another connection has queued", asy
   expect(await scene.run(other, (client) => client.get('job'))).toMatchObject({ waiters: 1 });
   await release(other, first);
   expect((await scene.finish(waiting)).token).toBeGreaterThan(first.token);
+});
+
+test('a caller gets a free lock although each reply follows a silence', async () => {
+  const { app, acquire } = await start(1);
+  const { submit } = SimConnection.prototype;
+  const spy = vi.spyOn(SimConnection.prototype, 'submit');
+  onTestFinished(() => spy.mockRestore());
+  spy.mockImplementation(function (this: SimConnection, ...args) {
+    if (args[0][0] === 'KLOCK') this.stall(1_300_000, 'replies');
+    submit.apply(this, args);
+  });
+  expect((await acquire(app, 'job', { waitMs: 1_800 })).token).toBe(1);
+  expect(spy.mock.calls.filter(([[name]]) => name === 'KLOCK')).toHaveLength(2);
 });
 
 test('a moved wait ignores the token of an expired lease from its old connection', async () => {

@@ -233,7 +233,8 @@ export class Link {
 
   #finish(copy: Copy, reply: unknown): void {
     copy.request.removeCopy(copy, reply === null ? 'refused' : 'answered');
-    if (!waitsElsewhere(copy)) this.lane.host.answer(copy, reply);
+    const isUsable = reply !== null && copy.request.options.wait?.isStale(copy) !== true;
+    if (isUsable || !waitsElsewhere(copy)) this.lane.host.answer(copy, reply);
   }
 
   #fail(copy: Copy, failure: unknown): void {
@@ -337,8 +338,8 @@ export class Link {
 }
 
 /**
- * The result of an old copy doesn't end a request whose wait would then stay in the queue. Even its
- * token may be that of an expired lease. If the lease still lasts, the newer copy gets it too.
+ * An old copy's refusal or stale token doesn't end a request whose wait would then stay in the
+ * queue. If the lease still lasts, the newer copy gets it too.
  */
 function waitsElsewhere({ request }: Copy): boolean {
   return request.copies.some(({ waitId, link }) => waitId > 0 && link.isWorking);

@@ -62,6 +62,8 @@ export interface QueueWish {
   /** Whether a link has asked. */
   wasSent: boolean;
   onQueued(request: PendingRequest): void;
+  /** Returns whether the caller would ask again if this copy returned a token now. */
+  isStale(copy: Pick<Copy, 'sentAtMs' | 'isQueued'>): boolean;
 }
 
 export interface Answer {

@@ -25,8 +25,6 @@ export type Intent = 'acquire' | 'release' | 'extend' | 'nothing';
 export interface CommandRunner {
   msSince(monotonicMs: number): number;
   purposeOf(call: Call): Purpose;
-  /** Returns whether it is one of Fencepost's own commands, such as KUNLOCK. */
-  isLeaseCommand(call: Call): boolean;
   keysOf(call: Call): readonly ByteString[];
   /** Finds out what the call would have done to these leases; see `policies/doctor/dry-run.ts`. */
   runDry(call: Call, leases: readonly Lease[]): readonly Intent[];

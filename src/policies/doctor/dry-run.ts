@@ -30,10 +30,6 @@ export class DryRun implements CommandRunner {
     return command === undefined ? 'none' : purposeOf(command, args);
   }
 
-  isLeaseCommand({ args }: Call): boolean {
-    return this.#context.commands.find(args)?.group === 'lease';
-  }
-
   keysOf({ args }: Call): readonly ByteString[] {
     const command = this.#context.commands.find(args);
     if (command?.runs !== 'keys') return [];

@@ -598,8 +598,9 @@ export class Examination {
     if (!this.#valuesOf(call).some((value) => owners.includes(value))) return false;
     // A session store that updates an expired ID with SET XX is no lapsed holder.
     const mayBeCache = !isAcquired(lapse.lease) && lapse.ending === 'expired';
-    // The receiver of a handover has stored its owner with IFEQ, and releases with KUNLOCK.
-    const isForLock = this.#purposeOf(call) === 'script' || this.#runner.isLeaseCommand(call);
+    // The receiver of a handover stores its owner with IFEQ. Its KEXTEND may only ask for the
+    // token, but KUNLOCK shows that it has used the lock.
+    const isForLock = this.#purposeOf(call) === 'script' || /^kunlock$/i.test(call.args[0] ?? '');
     if (mayBeCache && !isForLock) return false;
     // A constant owner, such as `1`, identifies the holder only together with its client.
     return isSameClient(lapse.holder, this.sender) || owners.some(looksRandom);

@@ -13,7 +13,7 @@ test('a late holder has had a successor even if the end of that lease is not com
 
 test.each([
   [`KUNLOCK k ${RANDOM_A}`, ['late-holder billing 1 !']],
-  [`KEXTEND k ${RANDOM_A} 1000`, ['late-holder billing 1 !']],
+  [`KEXTEND k ${RANDOM_A} 1000`, []],
   [`DELIFEQ k ${RANDOM_A}`, []],
 ])('after a value that was stored with IFEQ has expired, %s gives %j', (line, findings) => {
   const clinic = new Clinic().wait(100);

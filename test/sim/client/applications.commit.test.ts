@@ -43,7 +43,7 @@ describe('negative control:', () => {
     expect(() => checker.acquired(grantOf('b', 0))).toThrow('a signal aborts before');
   });
 
-  test('a later caller passes one in the queue', () => {
+  test.for([1, 2])('a later caller passes one in the queue, and has asked %i times', (count) => {
     const checker = new WaitChecker({
       scheduler,
       book: { versionsBetween: () => [] },
@@ -57,6 +57,7 @@ describe('negative control:', () => {
     begin(first);
     checker.observe([{ work: { args: ['KLOCK', 'job', first] } } as never]);
     begin(second);
+    for (let at = 0; at < count; at += 1) checker.sent(['KLOCK', 'job', second ?? '']);
     expect(() => checker.granted('job', `app-1:${second}`)).toThrow('keep their order');
   });
 
@@ -65,6 +66,24 @@ describe('negative control:', () => {
     const checker = new BlameChecker({ scheduler, wasFlawlessSince: yes, wasSparedSince: yes });
     const update = { token: 1, grant: 'w1' };
     checker.ended('job', { ...update, owner: 'a' } as never, false);
+    const note = { key: 'job', update, finding: { isOverlap: true } };
+    expect(() => checker.noted(note as never)).toThrow('the doctor blames only');
+  });
+
+  test.for([
+    ['a release in flight, without a fault', 'a', 0, true],
+    ['a chosen owner, without a fault', 'a:chosen', 2_000_000, true],
+    ['a release that the client has sent after the expiry', 'a', 2_000_000, false],
+  ] as const)('the doctor blames %s', ([, owner, sentAtMicros, isCalm]) => {
+    const clock = { nowMicros: 0 };
+    const calm = () => isCalm;
+    const options = { scheduler: clock, wasFlawlessSince: calm, wasSparedSince: calm };
+    const checker = new BlameChecker(options);
+    const update = { token: 1, grant: 'w1' };
+    checker.ending(grantOf(owner, 1) as never);
+    checker.sent({ args: ['KUNLOCK', 'job', owner], sentAtMicros, settledAtMicros: 3e6 } as never);
+    clock.nowMicros = 1_000_000;
+    checker.ended('job', { ...update, owner } as never, false);
     const note = { key: 'job', update, finding: { isOverlap: true } };
     expect(() => checker.noted(note as never)).toThrow('the doctor blames only');
   });

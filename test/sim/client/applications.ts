@@ -248,9 +248,9 @@ export class Applications {
         this.blame.sent(request);
         const { args } = request;
         if (args[0] !== 'KLOCK') return;
-        this.waits.sent(args);
         // A client whose connection has no room for another wait polls.
-        if (!args.includes('ASYNC')) this.waits.excuse(args);
+        if (args.includes('ASYNC')) this.waits.sent(args);
+        else this.waits.excuse(args);
       },
       onEnd: (commands, wasHealthy) => {
         if (!wasHealthy) for (const command of commands) this.waits.excuse(command);

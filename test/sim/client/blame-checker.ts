@@ -28,7 +28,7 @@ const blamesNoOther = 'the doctor blames only a holder that has outlived its lea
 export class BlameChecker {
   /** The holders that the doctor has rightly blamed. */
   blamedCount = 0;
-  /** Those that have released in time, but a fault has delayed that. No leader can know it. */
+  /** Those whose timely command a fault has delayed past the expiry. No leader can know that. */
   delayedCount = 0;
   /** The waiters that a fault has kept from seeing their grants before the expiry. */
   unawareCount = 0;
@@ -84,7 +84,7 @@ export class BlameChecker {
     }
   }
 
-  /** The doctor has seen the release. It blames no holder whose lease has seen a failover. */
+  /** The doctor has seen the release. After a fault in the lease, it may assume a delay. */
   released(hold: Hold): void {
     const ended = this.#overlapping.get(hold);
     if (ended === undefined) return;
@@ -122,7 +122,7 @@ export class BlameChecker {
       return sentAtMicros < ended.atMicros && settledAtMicros > ended.atMicros;
     });
     // The release of a chosen owner can't ask first, because it might then find a later lease.
-    const mayBeSentLate = ended.owner.endsWith(':chosen');
+    const mayBeSentLate = ended.owner.endsWith(':chosen') && heldUntilMicros !== undefined;
     const sinceMicros = heldUntilMicros ?? ended.atMicros;
     const hadFault = !wasFlawlessSince(sinceMicros) || !wasSparedSince(ended.owner, sinceMicros);
     check(hadFault && (wasInFlight || mayBeSentLate), blamesNoOther, describe);

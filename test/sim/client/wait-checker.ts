@@ -30,7 +30,7 @@ interface OpenWait extends Wait {
   readonly beganAtMicros: number;
   /** When a leader first had it in its queue, and the cluster at that time. */
   queued: { readonly order: number; readonly cluster: string | undefined } | undefined;
-  /** How often the client has sent its acquisition before that. */
+  /** How often the client had sent the wait when a leader first had it in its queue. */
   sentCount: number;
   /** Set once it has got the lock, or has lost its place for a good reason. */
   isExcused: boolean;
