@@ -56,8 +56,8 @@ export class Lease implements Leftover {
   readonly #nodes: Nodes;
   /** The lease was released, or the client gave up acquiring it. */
   #isOver = false;
-  /** Whether a caller has got the lock. */
-  #hasBegun = false;
+  /** Whether a caller has got the lock, and hasn't tried to hand it over. */
+  #isInUse = false;
   /** The end of the minimum hold. It is 0 until the grant, so a failed attempt keeps no lock. */
   #keptUntilMs = 0;
   /** The lease has begun or was last extended no earlier than this. */
@@ -90,15 +90,16 @@ export class Lease implements Leftover {
 
   /** Called when the caller gets the lock. */
   begin({ sentAtMs }: Confirmation): void {
-    this.#hasBegun = true;
+    this.#isInUse = true;
     this.#renewedMs = sentAtMs;
     this.#keptUntilMs = runtime.nowMs() + this.options.holdMsMin;
   }
 
-  /** Stops acquiring the lease. Releases it if the server may have granted it, or still may. */
+  /** Ends an acquisition or a handover. Releases the lease if it may be held, now or later. */
   giveUp(reason: unknown): void {
     if (this.#isOver) return;
     this.#isOver = true;
+    this.#isInUse = false;
     this.trace.cancel(reason);
     if (this.trace.runCount > 0) this.release().catch(() => undefined);
   }
@@ -201,8 +202,9 @@ export class Lease implements Leftover {
     const sinceMs = runtime.nowMs();
     const leftMs = this.#renewedMs + this.options.ttlMs * trustedFraction - sinceMs;
     try {
-      // The doctor should learn of a holder that is late, but not blame a caller that only waited.
-      const isUnused = !this.#hasBegun && trace.links.length === 0;
+      // The doctor should learn of a holder that is late, but not blame one that has only waited,
+      // or whose handover has failed.
+      const isUnused = !this.#isInUse && trace.links.length === 0;
       if (leftMs <= 0 && isUnused) return await this.releaseIfHeld({ limitMs, sinceMs });
       if (leftMs <= 0 || leftMs >= limitMs) return await this.#unlock({ limitMs });
       return await this.#unlock({ limitMs: leftMs }).catch((failure: unknown) => {

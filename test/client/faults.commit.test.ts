@@ -143,6 +143,22 @@ describe('handOver', () => {
     await scene.wait(3_000);
   });
 
+  test('causes no finding if it fails after its lease has expired', async () => {
+    const { scene, app, other, acquire } = await start(1);
+    const lock = await acquire(app, 'job', { ttlMs: 2_000 });
+    const rival = scene.begin(other, (client) => client.acquire('job', { ttlMs, waitMs }));
+    await scene.wait(100);
+    const { process } = scene.cluster.leader;
+    process?.pause();
+    await expect(scene.run(app, () => lock.handOver({ ttlMs: 2 * ttlMs }))).rejects.toThrow();
+    await scene.wait(500);
+    process?.resume();
+    expect((await scene.finish(rival)).token).toBe(lock.token + 1);
+    await scene.wait(3_000);
+    const report = await scene.run(app, (client) => client.call('KDOCTOR'));
+    expect(JSON.stringify(report)).not.toContain('late-holder');
+  });
+
   test('is no Redlock list, although it is repeated through several nodes', async () => {
     const { scene, app, acquire } = await start(3);
     const lock = await acquire(app, 'job');

@@ -164,7 +164,7 @@ export const clientMutants: readonly Mutant[] = [
   mutant(
     'late-holder-hidden',
     'a holder that has outlived its lease hides that from the doctor',
-    { file: lease, from: '!this.#hasBegun && ', to: '' },
+    { file: lease, from: '!this.#isInUse && ', to: '' },
     freezes,
   ),
 ];
