@@ -10,7 +10,7 @@ import { type Finding, type FindingFields, type FindingKind, findingOf } from '.
 import { findHandover, weightMax, withHandovers } from './habits.ts';
 import type { Lapse } from './lapses.ts';
 import type { Ending, LapseUpdate, Note, Victim } from './note.ts';
-import { isExclusive, looksLikeData } from './owners.ts';
+import { hasOwner, isExclusive, looksLikeData } from './owners.ts';
 import { looksRandom } from './random-owners.ts';
 import type { Suspicion } from './suspicion.ts';
 import {
@@ -269,7 +269,9 @@ export class Reporter {
     const { state } = this.#request;
     const known = state.lapses.find(lease.key);
     // The lapses learn of an end from the log, so they lack one that isn't committed yet.
-    const ended = [known?.lastReleased, known?.lastEnded, state.findCommitted(lease.db, lease.key)];
+    const committed = state.findCommitted(lease.db, lease.key);
+    const isOwn = lapse.owners.some((owner) => hasOwner(committed, owner));
+    const ended = [known?.lastReleased, known?.lastEnded, isOwn ? undefined : committed];
     const last = current ?? ended.find((each) => each?.db === lease.db && each.token > lease.token);
     // A rival that got one copy while the holder still had the others was refused the lock.
     if (last === undefined || !this.#hasLostLock(lapse, grantedAtMs(last))) return undefined;

@@ -11,6 +11,18 @@ test('a late holder has had a successor even if the end of that lease is not com
   expect(clinic.summary()).toEqual(['late-holder billing 1 !']);
 });
 
+test('a later lease of the same owner is no successor, even before its end is committed', () => {
+  const clinic = new Clinic().wait(100);
+  clinic.billing.say(`KLOCK k ${RANDOM_A} 1000`);
+  // The leader doesn't see this as a new attempt, just as if an earlier leader had granted it.
+  clinic.wait(1_500).billing.say(`KLOCK other ${RANDOM_A} 30000`);
+  clinic.billing.say('RENAME other k');
+  clinic.cron.client.run('KFORCE', 'k');
+  clinic.billing.client.run('KUNLOCK', 'k', RANDOM_A);
+  clinic.cluster.settle();
+  expect(clinic.groups().filter(({ serious }) => serious)).toEqual([]);
+});
+
 test.each([
   [`KUNLOCK k ${RANDOM_A}`, ['late-holder billing 1 !']],
   [`KEXTEND k ${RANDOM_A} 1000`, []],

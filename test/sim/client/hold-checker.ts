@@ -179,6 +179,8 @@ export class HoldChecker {
   }
 
   #checkSignals({ lock, options }: Hold, key: string, others: readonly Hold[]): void {
+    // A slow reply can deliver a grant that an operator has already ended.
+    if (this.#forcedOwners.has(lock.owner)) return;
     const pausedSinceMicros = this.#scheduler.nowMicros - resumeMicros;
     const rivals = others.filter((other) => {
       if (options.shared && other.options.shared) return false;
