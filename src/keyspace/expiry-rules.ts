@@ -60,12 +60,6 @@ export class ExpiryRules {
     return { ...moved, serverExpiresAtMs: hold.serverExpiresAtMs };
   }
 
-  /** Returns whether a command of `family` would give the rest of the hold a larger margin. */
-  lacksMargin(hold: Hold, nowMs: number, family: CommandFamily): boolean {
-    if (hold.expiresAtMs === NEVER) return false;
-    return this.at(hold.expiresAtMs, nowMs, family).serverExpiresAtMs > hold.serverExpiresAtMs;
-  }
-
   /**
    * Returns the expiry of a value that changes without a new one.
    *

@@ -200,8 +200,8 @@ export const lateMutants: readonly Mutant[] = [
     1,
     {
       file: 'src/commands/locks/locks.ts',
-      from: 'keyspace.datesWrites || keyspace.lacksLockMargin(hold)',
-      to: 'keyspace.lacksLockMargin(hold)',
+      from: 'keyspace.extend(lease, owner, isLater ? expiresAtMs : hold.expiresAtMs)',
+      to: 'isLater ? keyspace.extend(lease, owner, expiresAtMs) : hold.token',
     },
     'KUNLOCK',
   ),

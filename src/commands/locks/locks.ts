@@ -2,7 +2,7 @@ import { asciiUpper, type ByteString } from '../../base/byte-string.ts';
 import { limits } from '../../base/limits.ts';
 import { stepsPerKey } from '../../base/meter.ts';
 import { collectionOf } from '../../keyspace/collections/packed.ts';
-import { isCancellable, isForSession, isSessionId } from '../../keyspace/grant.ts';
+import { isForSession } from '../../keyspace/grant.ts';
 import type { Hold } from '../../keyspace/hold.ts';
 import { findHold, holderCountOf, isLock, type LockMode, modeOf } from '../../keyspace/holders.ts';
 import { type Lease, NEVER, type Token } from '../../keyspace/lease.ts';
@@ -146,19 +146,15 @@ interface Renewal {
   readonly expiresAtMs: number;
 }
 
-/** Repeats an acquisition. The owner keeps its token, and the later expiry applies. */
+/**
+ * Repeats an acquisition. The owner keeps its token, and the later expiry applies. Even the old
+ * expiry is written again, because the owner relies on the lease from now on: the lease must be as
+ * new as this request, belong to it, and have its margin.
+ */
 function renew({ keyspace }: KeyContext, lease: Lease, renewal: Renewal): Token {
   const { owner, hold, expiresAtMs } = renewal;
   const isLater = hold.expiresAtMs !== NEVER && expiresAtMs > hold.expiresAtMs;
-  if (isLater) return keyspace.extend(lease, owner, expiresAtMs);
-  // The owner repeats a request that may have been cancelled on another connection, or the lock is
-  // now released when this connection closes.
-  const changesGrant = isCancellable(hold) || isSessionId(keyspace.requestId);
-  // The owner relies on the lease from now on, so it must be as new as this request, and have
-  // this command's margin.
-  const isOutdated = keyspace.datesWrites || keyspace.lacksLockMargin(hold);
-  if (changesGrant || isOutdated) keyspace.extend(lease, owner, hold.expiresAtMs);
-  return hold.token;
+  return keyspace.extend(lease, owner, isLater ? expiresAtMs : hold.expiresAtMs);
 }
 
 /** Returns whether the lock allows another holder. */

@@ -39,6 +39,15 @@ describe('KLOCK', () => {
     expect(text(partition.runLine('PTTL a'))).toBe(':4000');
   });
 
+  test('writes the lease again for the same owner, even if its expiry stays', () => {
+    const partition = onePartition();
+    partition.runLine('KLOCK a me 5000');
+    const before = partition.keyspace.find(0, 'a');
+    partition.runLine('KLOCK a me 5000');
+    expect(partition.keyspace.find(0, 'a')).toEqual(before);
+    expect(partition.keyspace.find(0, 'a')).not.toBe(before);
+  });
+
   test('adds no expiry if its owner holds the lock without one', () => {
     const partition = onePartition();
     partition.runLine('SET a me');
