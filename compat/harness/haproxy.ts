@@ -32,13 +32,16 @@ export interface BalancerOptions {
   readonly without?: string | RegExp;
   /** Runs a master and a worker, as Debian's unit does. `process` is then the master. */
   readonly isReloadable?: boolean;
+  /** Relays to the nodes' TLS ports, and checks their health over TLS, as the guide says. */
+  readonly tls?: { readonly portOf: (nodeId: number) => number; readonly ca: string };
 }
 
 /** Starts HAProxy with the documented file. The nodes must serve HTTP on their spare ports. */
 export async function startHaproxy(
   group: NodeGroup,
-  { balance, isSlow, idleTime = '24d', without = '', isReloadable = false }: BalancerOptions = {},
+  options: BalancerOptions = {},
 ): Promise<Balancer> {
+  const { balance, isSlow, idleTime = '24d', without = '', isReloadable = false, tls } = options;
   const port = await reservePorts(6);
   const apiPort = port + 2;
   const hostPorts = [port + 3, port + 4, port + 5];
@@ -53,9 +56,11 @@ export async function startHaproxy(
     .replace(/balance source.*stick on src/s, balance === undefined ? '$&' : `balance ${balance}`)
     .replace('timeout client 24d', `timeout client ${idleTime}`)
     .replace('fall 4', isSlow === true ? 'fall 8' : '$&')
+    .replace('default-server', tls === undefined ? '$&' : `$& check-ssl ca-file ${tls.ca}`)
     .replace(without, '')
     .replace(/10\.0\.0\.(\d):7379 port 8379/g, (_all, id) => {
-      return `127.0.0.1:${group.portOf(Number(id))} port ${group.sparePortOf(Number(id))}`;
+      const nodePort = tls?.portOf(Number(id)) ?? group.portOf(Number(id));
+      return `127.0.0.1:${nodePort} port ${group.sparePortOf(Number(id))}`;
     });
   expect(text).not.toMatch(/10\.0\.0\.|bind :/);
   const file = join(group.folder, `haproxy-${port}.cfg`);

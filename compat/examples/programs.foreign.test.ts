@@ -1,0 +1,69 @@
+import { execFile } from 'node:child_process';
+import { promisify } from 'node:util';
+import { describe, expect, test } from 'vitest';
+import { askOnce } from '../../test/harness/connection.ts';
+import { withServer } from '../harness/target.ts';
+import { buildGo, pathOf, preparePython } from './forms.ts';
+
+/* Runs the programs in `examples`, and the linters and type checkers of their languages. */
+
+const python = preparePython() ?? '';
+const hasGo = buildGo();
+const lintMsMax = 300_000;
+
+describe.skipIf(python === '')('the Python examples', () => {
+  const folder = pathOf('../../examples/python');
+
+  test.for(['ruff check --no-cache', 'ruff format --no-cache --check', 'mypy --strict'])(
+    'pass %s',
+    { timeout: lintMsMax },
+    async (line) => {
+      const env = { MYPY_CACHE_DIR: '/dev/null' };
+      expect(await run([python, '-m', ...line.split(' '), '.'], folder, env)).toMatch(
+        /passed|already formatted|Success/,
+      );
+    },
+  );
+
+  test.for(['report.py', 'report_async.py'])('include %s, whose runs take turns', (file) =>
+    expectTurns([python, '-B', file], folder),
+  );
+});
+
+describe.skipIf(!hasGo)('the Go example', () => {
+  const folder = pathOf('../../examples/go');
+
+  test.for([
+    ['gofmt -l .', folder],
+    ['go vet ./...', folder],
+    ['go tool staticcheck . example.com/...', pathOf('go')],
+  ] as const)('passes %s', { timeout: lintMsMax }, async ([line, where]) => {
+    expect(await run(line.split(' '), where)).toBe('');
+  });
+
+  test('includes a program, whose runs take turns', { timeout: lintMsMax }, () =>
+    expectTurns(['go', 'run', '.'], folder),
+  );
+});
+
+async function expectTurns(command: readonly string[], folder: string): Promise<void> {
+  await withServer({}, async ({ port }) => {
+    const env = { FENCEPOST_URL: `redis://127.0.0.1:${port}` };
+    const outputs = await Promise.all([1, 2].map(() => run(command, folder, env)));
+    const tokens = outputs.map((output) => [...new Set(output.match(/token \d+/g))].join());
+    expect(tokens.sort()).toEqual(['token 1', 'token 2']);
+    expect(await askOnce({ port }, ['DBSIZE'], 30_000)).toBe(0);
+  });
+}
+
+async function run(
+  [program = '', ...args]: readonly string[],
+  cwd: string,
+  variables: Readonly<Record<string, string>> = {},
+): Promise<string> {
+  const env = { ...process.env, ...variables };
+  const { stdout, stderr } = await promisify(execFile)(program, args, { cwd, env }).catch(
+    (failure) => Promise.reject(new Error(`${failure.message}${failure.stdout}`)),
+  );
+  return stdout + stderr.replace(/^go: downloading .*\n/gm, '');
+}
