@@ -6,13 +6,14 @@ import sys
 import threading
 import time
 from contextlib import suppress
+from functools import partial
 from pathlib import Path
 from queue import Empty, SimpleQueue
 
 import redis
 import redis.asyncio
 from redis.backoff import ConstantBackoff
-from redis.exceptions import LockError, LockNotOwnedError
+from redis.exceptions import ClusterDownError, LockError, LockNotOwnedError, TryAgainError
 from redis.retry import Retry
 
 sys.dont_write_bytecode = True
@@ -50,7 +51,23 @@ def emit_end(request, error):
     emit(id=request["id"], event="ended", outcome=outcome, detail=detail)
 
 
-def connect(library, **extra):
+# These two classes are those of docs/use/python.md.
+class RetryingRedis(redis.Redis):
+    def execute_command(self, *args, **options):
+        send = partial(super().execute_command, *args, **options)
+        errors = (redis.ConnectionError, redis.TimeoutError, ClusterDownError, TryAgainError)
+        return Retry(ConstantBackoff(0.5), 20, errors).call_with_retry(send, lambda error: None)
+
+
+class ThreadSafeSentinel(redis.Sentinel):
+    mutex = threading.Lock()
+
+    def discover_master(self, name):
+        with self.mutex:
+            return super().discover_master(name)
+
+
+def connect(redis_class, sentinel_class):
     options = {"socket_timeout": 5}
     if "password" in settings:
         options |= {"username": settings.get("user"), "password": settings["password"]}
@@ -59,11 +76,11 @@ def connect(library, **extra):
     if "protocol" in settings:
         options["protocol"] = settings["protocol"]
     nodes = [(settings["host"], port) for port in settings["ports"]]
-    extra["client_name"] = settings["name"]
+    name = settings["name"]
     if settings["mode"] == "address":
-        return library.Redis(host=nodes[0][0], port=nodes[0][1], **options, **extra)
-    sentinel = library.Sentinel(nodes, sentinel_kwargs=options)
-    return sentinel.master_for("mymaster", **options, **extra)
+        return redis_class(host=nodes[0][0], port=nodes[0][1], **options, client_name=name)
+    sentinel = sentinel_class(nodes, sentinel_kwargs=options)
+    return sentinel.master_for("mymaster", redis_class, **options, client_name=name)
 
 
 def times_of(request):
@@ -157,7 +174,8 @@ async def hold_in_task(locks, request, inbox):
 
 
 async def run_tasks():
-    locks, callers = fencepost_lock_async.Locks(connect(redis.asyncio)), {}
+    client = connect(redis.asyncio.Redis, redis.asyncio.Sentinel)
+    locks, callers = fencepost_lock_async.Locks(client), {}
     lines = asyncio.StreamReader()
     protocol = asyncio.StreamReaderProtocol(lines)
     await asyncio.get_running_loop().connect_read_pipe(lambda: protocol, sys.stdin)
@@ -187,6 +205,6 @@ async def run_tasks():
 if settings["form"] == "asyncio":
     asyncio.run(run_tasks())
 elif settings["form"] == "threads":
-    run_threads(hold_in_thread, fencepost_lock.Locks(connect(redis)))
+    run_threads(hold_in_thread, fencepost_lock.Locks(connect(redis.Redis, redis.Sentinel)))
 else:
-    run_threads(hold_with_redis_py, connect(redis, retry=Retry(ConstantBackoff(0.5), 20)))
+    run_threads(hold_with_redis_py, connect(RetryingRedis, ThreadSafeSentinel))

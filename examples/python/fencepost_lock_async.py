@@ -149,6 +149,8 @@ class Locks:
                 raise LockUnavailable(f"no server answered for the lock {name!r}") from self._outage
             if call.error and not lease.token:
                 raise call.error
+            if lease.is_lost:
+                raise LockLost(f"the lock {name!r} was lost before its job began")
             try:
                 async with asyncio.timeout(lease._trusted_until - monotonic()) as lease._timer:
                     yield lease
@@ -209,7 +211,7 @@ class Locks:
         if not self._sentinels:
             await connection.connect()
             return connection
-        # redis-py's own search starts with the Sentinel that answered last, even if it is frozen.
+        # redis-py's own search starts with the last Sentinel that answered, often the failed node.
         sentinel = _new_connection(self._sentinels[0].connection_pool, 2)
         self._sentinels.rotate(-1)
         try:
@@ -236,7 +238,8 @@ class Locks:
         commands = [call.send(command, i) for command, i, call in due]
         polls = any(call.is_queued for _, call in calls)
         if polls:
-            commands += [("KPOLL",), ("PING",)]  # KPOLL replies at once if a command follows it.
+            # KPOLL replies at once if a command follows it. Unlike PING, HELLO needs no permission.
+            commands += [("KPOLL",), ("HELLO",)]
         if commands:
             await connection.send_packed_command(connection.pack_commands(commands))
             for command, _, call in due:
