@@ -205,7 +205,8 @@ export function failoverHeadline(results: readonly FailoverResult[]): string {
   const errorCount = all.reduce((sum, sample) => sum + sample.errorCount, 0);
   const errors = errorCount === 1 ? 'one error' : `${errorCount || 'no'} errors`;
   return (
-    `In a failover, clients wait a median of ${waits.join(', and ')}. ` +
+    "In a failover, the benchmark's own clients, which use only the followers, " +
+    `wait a median of ${waits.join(', and ')}. ` +
     `They saw ${errors} in ${all.length} such failovers.`
   );
 }

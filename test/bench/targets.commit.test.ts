@@ -57,6 +57,7 @@ test("the README reports the gaps and errors of Fencepost's failovers only", () 
       { contender: 'etcd', fault: 'kill', samples: [{ gapMs: 900, errorCount: 9, leftCount: 0 }] },
     ]);
   expect(headline(0)).toContain('of 70 ms if the leader was killed. They saw no errors in 1 ');
+  expect(headline(0)).toContain('own clients, which use only the followers, wait');
   expect(headline(2)).toContain('They saw 2 errors');
 });
 
