@@ -225,7 +225,8 @@ function describePrefixes(): void {
       import redis.clients.jedis.util.*;
       class Example {
         public static void main(String[] args) {
-          var locks = RedisClient.builder().hostAndPort("127.0.0.1", Integer.parseInt(args[0]))
+          var address = new HostAndPort("127.0.0.1", Integer.parseInt(args[0]));
+          var locks = RedisClient.builder().hostAndPort(address)
               .keyPreProcessor(new PrefixedKeyArgumentPreProcessor("shop:")).build();
           ${blocksOf('clients.md', 'Java', 'java')[0]}
           locks.close();
