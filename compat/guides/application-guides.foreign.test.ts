@@ -147,6 +147,18 @@ describe.skipIf(process.platform !== 'linux')('the guides', { timeout: 180_000 }
     await expect(paste('python3 report.py', bin)).rejects.toThrow('the lock has expired');
   });
 
+  // The lock file needs redis-py 5.2 or later.
+  test.for(pythons.filter(({ name }) => name === 'redis-py-8'))(
+    'the lock file works with the Sentinel client of $name',
+    async ({ bin }) => {
+      const file = 'fencepost_lock.py';
+      fs.copyFileSync(join(root, 'examples/python', file), join(folder, file));
+      save('locks.py', blocksOf('use/python.md', '5.', 'python')[0]);
+      save('new.py', blocksOf('use/python.md', '# Lock in Python', 'python')[0]);
+      expect(await paste('python3 new.py', bin)).toMatch(/^writing with token \d{13,14}\n$/);
+    },
+  );
+
   test.skipIf(lacks('redis'))('a migration with a pause continues the counter', async () => {
     const redis = await startServer({ kind: 'redis' });
     onTestFinished(() => redis.stop().then(() => undefined));

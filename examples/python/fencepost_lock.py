@@ -1,4 +1,4 @@
-"""A Fencepost lock for threads. Copy this file. It needs Python 3.10+ and redis-py 5 to 8.
+"""A Fencepost lock for threads. Copy this file. It needs Python 3.11+ and redis-py 5.2 to 8.
 
 One thread sends the waits, extensions and releases of all callers on one connection, which has
 the client's settings but not its retries. Create `Locks` once in each process, after any fork.

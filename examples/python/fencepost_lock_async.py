@@ -1,4 +1,4 @@
-"""A Fencepost lock for asyncio. Copy this file. It needs Python 3.11.3+ and redis-py 5 to 8.
+"""A Fencepost lock for asyncio. Copy this file. It needs Python 3.11.3+ and redis-py 5.2 to 8.
 
 One task sends the waits, extensions and releases of all callers on one connection, which has
 the client's settings but not its retries. Create one `Locks` for each event loop.
