@@ -26,8 +26,8 @@ func run() error {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt)
 	defer stop()
 
-	// One node or a load balancer needs no further options. TLS and a login are part of the URL:
-	// rediss://app:password@host:7379
+	// One node or a load balancer needs no further options. The URL can include TLS and a login,
+	// as in rediss://app:password@host:7379. For a private CA, set options.TLSConfig.RootCAs.
 	options, err := redis.ParseURL(cmp.Or(os.Getenv("FENCEPOST_URL"), "redis://127.0.0.1:7379"))
 	if err != nil {
 		return err

@@ -99,6 +99,7 @@ func connect(s settings) *redis.Client {
 		MasterName: "mymaster", SentinelAddrs: addresses, TLSConfig: tlsConfig,
 		Username: s.User, Password: s.Password,
 		SentinelUsername: s.User, SentinelPassword: s.Password,
+		ReadTimeout: 2 * time.Second, MaxRetries: -1,
 		ClientName: s.Name, Protocol: s.Protocol,
 	})
 }

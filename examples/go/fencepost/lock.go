@@ -1,5 +1,14 @@
 // Package fencepost runs jobs under Fencepost locks. Copy this file into your project.
-// It needs Go 1.22 or later, and was tested with go-redis 9.7 and 9.24.
+// It needs Go 1.24 or later, and works with go-redis 9.7 to 9.24. Before 9.20, a wrong password
+// or certificate for Sentinel may look like an outage.
+//
+// One node or a load balancer needs only an address, a login and TLSConfig. With Sentinel, use:
+//
+//	redis.NewFailoverClient(&redis.FailoverOptions{
+//		MasterName: "mymaster", SentinelAddrs: addresses, TLSConfig: &tls.Config{RootCAs: ca},
+//		Username: "app", Password: password, SentinelUsername: "app", SentinelPassword: password,
+//		ReadTimeout: 2 * time.Second, MaxRetries: -1, // to leave a frozen Sentinel quickly
+//	})
 package fencepost
 
 import (
@@ -18,7 +27,7 @@ import (
 	"github.com/redis/go-redis/v9"
 )
 
-// Compare the errors of Do with these by using errors.Is.
+// Use errors.Is to find these in the error of Do.
 var (
 	ErrTaken       = errors.New("another owner holds the lock")
 	ErrUnavailable = errors.New("the lock server didn't reply in time")
@@ -38,7 +47,7 @@ const (
 
 // Locks is safe for concurrent use. Create one for your whole program.
 type Locks struct {
-	options redis.Options
+	options *redis.Options
 	wake    chan struct{}
 	client  *redis.Client // Only the loop uses client and conn.
 	conn    *redis.Conn
@@ -54,18 +63,7 @@ type Locks struct {
 // for one connection of its own. The client's pool would resend commands on other connections, and
 // each idle connection to a frozen node would cost a holder one more timeout.
 func New(client *redis.Client) *Locks {
-	o := client.Options()
-	return &Locks{wake: make(chan struct{}, 1), options: redis.Options{
-		Network: o.Network, Addr: o.Addr, DB: o.DB, ClientName: o.ClientName,
-		Username: o.Username, Password: o.Password, OnConnect: o.OnConnect,
-		CredentialsProvider:        o.CredentialsProvider,
-		CredentialsProviderContext: o.CredentialsProviderContext,
-		Protocol:                   2, MaxRetries: -1, ReadTimeout: replyTimeout,
-		Dialer: func(ctx context.Context, network, addr string) (net.Conn, error) {
-			// If the context expires first, go-redis never leaves a frozen Sentinel.
-			return o.Dialer(context.WithoutCancel(ctx), network, addr)
-		},
-	}}
+	return &Locks{options: client.Options(), wake: make(chan struct{}, 1)}
 }
 
 // Close closes the connection, but not your client. Call it after your last Do has returned.
@@ -82,13 +80,9 @@ func (l *Locks) Close() {
 func (l *Locks) Do(ctx context.Context, name string, ttl, wait time.Duration,
 	job func(ctx context.Context, token int64) error) (err error) {
 	if name == "" || ttl < time.Millisecond || wait < 0 {
-		return fmt.Errorf("lock %q needs a name, a ttl of 1ms or more, and a wait of 0 or more", name)
+		return fmt.Errorf("lock %q needs a name, a ttl of at least 1ms and a wait >= 0", name)
 	}
-	var random [16]byte
-	if _, err := rand.Read(random[:]); err != nil {
-		return err
-	}
-	s := &lease{locks: l, name: name, owner: fmt.Sprintf("%x", random), ttl: ttl}
+	s := &lease{locks: l, name: name, owner: rand.Text(), ttl: ttl}
 	defer func() { err = errors.Join(err, s.release()) }()
 	if err := s.acquire(ctx, wait); err != nil {
 		return fmt.Errorf("can't acquire %q: %w", name, err)
@@ -103,7 +97,7 @@ func (l *Locks) Do(ctx context.Context, name string, ttl, wait time.Duration,
 	return job(s, s.token)
 }
 
-// A lease is also its job's context.
+// A lease is the state of one call of Do, and also the context of its job.
 type lease struct {
 	context.Context
 	cancel       context.CancelCauseFunc
@@ -163,9 +157,11 @@ func (s *lease) acquire(ctx context.Context, wait time.Duration) error {
 func (s *lease) extend(running context.Context) error {
 	for running.Err() == nil && s.loss.Load() == nil {
 		until := *s.trustedUntil.Load()
-		select {
-		case <-running.Done():
-		case <-time.After(time.Until(until) - s.ttl/2):
+		// Wait until 30 % of the lease has passed.
+		sleep(time.Until(until)-s.ttl/5*3, running.Done())
+		if time.Now().After(until) {
+			s.lose(errNotExtended) // The process was paused, so the server isn't to blame.
+			break
 		}
 		r := s.locks.send(running, until, time.Time{},
 			"KEXTEND", s.name, s.owner, s.ttl.Milliseconds())
@@ -204,13 +200,14 @@ func (s *lease) release() error {
 	return nil
 }
 
+// A request is a command that has no result yet. Locks.mu protects its fields.
 type request struct {
-	ctx              context.Context
-	id               int64
-	args             []any
-	waitEnd          time.Time // zero except for KLOCK
-	isQueued, isDone bool
-	done             chan struct{}
+	ctx      context.Context // ends with the result, or when the caller gives up
+	cancel   context.CancelFunc
+	id       int64
+	args     []any
+	waitEnd  time.Time // zero except for KLOCK
+	isQueued bool
 	result
 }
 
@@ -221,26 +218,25 @@ type result struct {
 	sendCount int
 }
 
-// send has the loop repeat a command until it has a result. It is never sent after send returns.
+// send returns a command's result, which the loop gets by repeating the command after temporary
+// errors. No round picks the command up after send has returned, so no KLOCK follows its KUNLOCK.
 func (l *Locks) send(ctx context.Context, deadline, waitEnd time.Time, args ...any) result {
 	limited, cancel := context.WithDeadline(ctx, deadline)
 	defer cancel()
-	r := &request{ctx: limited, args: args, waitEnd: waitEnd, done: make(chan struct{})}
+	r := &request{ctx: limited, cancel: cancel, args: args, waitEnd: waitEnd}
+	r.err = ErrUnavailable
 	l.mu.Lock()
 	l.lastID++
 	r.id = l.lastID
 	l.requests = append(l.requests, r)
 	l.start()
 	l.mu.Unlock()
-	select {
-	case <-r.done:
-	case <-limited.Done():
-	}
+	<-limited.Done()
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if ctx.Err() != nil {
 		r.err = ctx.Err()
-	} else if !r.isDone {
+	} else if r.err == ErrUnavailable {
 		r.err = errors.Join(ErrUnavailable, l.failure)
 	}
 	return r.result
@@ -258,6 +254,7 @@ func (l *Locks) start() {
 	}
 }
 
+// loop runs while there are requests. The connection stays open for the next one.
 func (l *Locks) loop() {
 	for l.hasWork() {
 		err := l.round()
@@ -273,14 +270,11 @@ func (l *Locks) loop() {
 			}
 		}
 		l.mu.Unlock()
-		if err != nil {
+		if err == nil {
+			sleep(pollPause, l.wake)
+		} else {
 			l.disconnect()
 			time.Sleep(retryPause)
-			continue
-		}
-		select {
-		case <-l.wake:
-		case <-time.After(pollPause):
 		}
 	}
 }
@@ -300,10 +294,7 @@ func (l *Locks) hasWork() bool {
 func (l *Locks) round() error {
 	ctx := context.Background()
 	if l.conn == nil {
-		options := l.options
-		l.client = redis.NewClient(&options)
-		l.conn = l.client.Conn() // Unlike a client, a Conn never reconnects.
-		if err := l.conn.Hello(ctx, 2, "", "", "").Err(); err != nil {
+		if err := l.connect(); err != nil {
 			return err
 		}
 	}
@@ -330,7 +321,9 @@ func (l *Locks) round() error {
 			r.isQueued = value == "QUEUED"
 			hasResult = !r.isQueued
 		}
-		if err != nil && isTemporary(err) {
+		if err == redis.Nil {
+			r.finish(nil, nil)
+		} else if err != nil && isTemporary(err) {
 			failure = err
 		} else if hasResult {
 			r.finish(value, err)
@@ -364,6 +357,27 @@ func (l *Locks) fill(pipe redis.Pipeliner) map[*request]*redis.Cmd {
 	return sent
 }
 
+func (l *Locks) connect() error {
+	// The dialer asks Sentinel for the master. If its context expires while it waits for a frozen
+	// Sentinel, it never tries another one, so this limit is longer than DialTimeout.
+	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
+	defer cancel()
+	o := l.options
+	socket, err := o.Dialer(ctx, o.Network, o.Addr)
+	if err != nil {
+		return err
+	}
+	l.client = redis.NewClient(&redis.Options{
+		Dialer:   func(context.Context, string, string) (net.Conn, error) { return socket, nil },
+		Protocol: 2, MaxRetries: -1, ReadTimeout: replyTimeout, OnConnect: o.OnConnect,
+		Addr: o.Addr, DB: o.DB, ClientName: o.ClientName,
+		Username: o.Username, Password: o.Password, CredentialsProvider: o.CredentialsProvider,
+		CredentialsProviderContext: o.CredentialsProviderContext,
+	})
+	l.conn = l.client.Conn()
+	return l.conn.Hello(context.Background(), 2, "", "", "").Err()
+}
+
 func (l *Locks) disconnect() {
 	if l.conn != nil {
 		_, _ = l.conn.Close(), l.client.Close()
@@ -371,18 +385,21 @@ func (l *Locks) disconnect() {
 	}
 }
 
-func (r *request) isOver() bool { return r.isDone || r.ctx.Err() != nil }
+func sleep(d time.Duration, interrupt <-chan struct{}) {
+	select {
+	case <-interrupt:
+	case <-time.After(d):
+	}
+}
+
+func (r *request) isOver() bool { return r.ctx.Err() != nil }
 
 func (r *request) finish(value any, err error) {
-	if r.isDone {
-		return
-	}
-	r.value, _ = value.(int64)
-	if err != redis.Nil {
+	if !r.isOver() {
+		r.value, _ = value.(int64)
 		r.err = err
+		r.cancel()
 	}
-	r.isDone = true
-	close(r.done)
 }
 
 var temporaryReply = regexp.MustCompile(
