@@ -5,6 +5,7 @@ import json
 import sys
 import threading
 import time
+from concurrent.futures import CancelledError
 from contextlib import suppress
 from functools import partial
 from pathlib import Path
@@ -26,14 +27,10 @@ settings = json.loads(sys.argv[1])
 output = threading.Lock()
 
 
-class Cancelled(Exception):
-    pass
-
-
 OUTCOMES = (
-    ((fencepost_lock.LockTimeout, fencepost_lock_async.LockTimeout), "timeout"),
-    ((fencepost_lock.LockLost, fencepost_lock_async.LockLost, LockNotOwnedError), "lost"),
-    ((fencepost_lock.LockCancelled, asyncio.CancelledError, Cancelled), "cancelled"),
+    (LockNotOwnedError, "lost"),
+    (LockError, "timeout"),
+    ((CancelledError, asyncio.CancelledError), "cancelled"),
 )
 
 
@@ -95,7 +92,7 @@ def hold_in_thread(locks, request, inbox, stop):
         ).start()
         while (op := inbox.get()) != "finish":
             if op == "cancel":
-                raise Cancelled
+                raise CancelledError
             if op == "lost":
                 emit(id=request["id"], event="lost")
             else:
@@ -106,31 +103,24 @@ def hold_with_redis_py(client, request, inbox, _stop):
     """Follows docs/use/python.md. The job ends at the first error, and a wait can't be stopped."""
     ttl, wait = times_of(request).values()
     lock = client.lock(request["name"], timeout=ttl, blocking_timeout=wait)
-    is_held = False
-    try:
-        with lock:
-            is_held = True
-            extend_at = time.monotonic() + ttl / 3
-            token = client.execute_command("KEXTEND", lock.name, lock.local.token, request["ttlMs"])
-            if token is None:
-                raise LockNotOwnedError("the lock has expired")
-            emit(id=request["id"], event="held", token=token)
+    with lock:
+        extend_at = time.monotonic() + ttl / 3
+        token = client.execute_command("KEXTEND", lock.name, lock.local.token, request["ttlMs"])
+        if token is None:
+            raise LockNotOwnedError("the lock has expired")
+        emit(id=request["id"], event="held", token=token)
+        op = None
+        while op != "finish":
+            if time.monotonic() >= extend_at:
+                extend_at = time.monotonic() + ttl / 3
+                lock.reacquire()
             op = None
-            while op != "finish":
-                if time.monotonic() >= extend_at:
-                    extend_at = time.monotonic() + ttl / 3
-                    lock.reacquire()
-                op = None
-                with suppress(Empty):
-                    op = inbox.get(timeout=max(0, extend_at - time.monotonic()))
-                if op == "cancel":
-                    raise Cancelled
-                if op == "write":
-                    emit(id=request["id"], event="write", token=token, isLost=False)
-    except LockError as error:
-        if is_held:
-            raise
-        raise fencepost_lock.LockTimeout(str(error)) from None
+            with suppress(Empty):
+                op = inbox.get(timeout=max(0, extend_at - time.monotonic()))
+            if op == "cancel":
+                raise CancelledError
+            if op == "write":
+                emit(id=request["id"], event="write", token=token, isLost=False)
 
 
 def run_threads(hold, locks):

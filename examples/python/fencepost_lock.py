@@ -1,8 +1,4 @@
-"""A Fencepost lock for threads. Copy this file. It needs Python 3.11+ and redis-py 5.2 to 8.
-
-One thread sends the waits, extensions and releases of all callers on one connection, which has
-the client's settings but not its retries. Create `Locks` once in each process, after any fork.
-"""
+"""A Fencepost lock for threads. Copy this file. It needs Python 3.10+ and redis-py 5 to 8."""
 
 import math
 import ssl
@@ -10,42 +6,23 @@ import threading
 import uuid
 from collections import deque
 from collections.abc import Iterator
-from contextlib import contextmanager
+from concurrent.futures import CancelledError
+from contextlib import contextmanager, suppress
 from itertools import count
 from time import monotonic, sleep
 from typing import Any
 
 import redis
 from redis.backoff import NoBackoff
+from redis.exceptions import ClusterDownError, LockError, LockNotOwnedError, TryAgainError
 from redis.retry import Retry
-
-_ROUND_SIZE = 500  # commands in one pipeline
-_RELEASE_SECONDS = 10  # a caller waits this long for its release, which is enough for a failover
-
-
-class LockTimeout(Exception):
-    """Another owner still held the lock at the end of the wait."""
-
-
-class LockUnavailable(Exception):
-    """The wait ended while no server was answering."""
-
-
-class LockCancelled(Exception):
-    """The caller's `stop` event ended the wait."""
-
-
-class LockLost(Exception):
-    """Another worker may have held the lock while the job was running."""
 
 
 class Lease:
     """One hold of a lock. Send `token` with each write."""
 
-    def __init__(self) -> None:
-        self.token = 0
-        self._trusted_until = math.inf
-        self._lost = threading.Event()
+    def __init__(self, token: int, trusted_until: float) -> None:
+        self.token, self._trusted_until, self._lost = token, trusted_until, threading.Event()
 
     @property
     def is_lost(self) -> bool:
@@ -54,89 +31,36 @@ class Lease:
             self._lost.set()
         return self._lost.is_set()
 
-    def wait_lost(self, timeout: float = math.inf) -> bool:
+    def wait_lost(self, timeout: float | None = None) -> bool:
         """Sleeps until the lease is lost or released, or for `timeout`. Returns `is_lost`."""
-        end = monotonic() + timeout
-        while not self.is_lost and monotonic() < end:
-            self._lost.wait(min(end, self._trusted_until) - monotonic())
-        return self.is_lost
+        return self._lost.wait(timeout) or self.is_lost
 
 
-class _Call:
-    """The state of one `hold`. The loop asks it for its next command, and passes it the reply."""
+class _Request:
+    def __init__(self, *words: object, wait_end: float = 0, stop: threading.Event | None = None):
+        self.words, self.wait_end, self.stop, self.done = words, wait_end, stop, threading.Event()
+        self.sent_at, self.send_count, self.wait_id = 0.0, 0, 0  # wait_id is 0 unless it is queued
+        self.reply: Any = None
 
-    def __init__(self, name: str, ttl: float, wait: float, stop: threading.Event | None) -> None:
-        self.name, self.ttl, self.stop, self.lease = name, ttl, stop, Lease()
-        self.key, self.owner, self.deadline = name.encode(), uuid.uuid4().hex, monotonic() + wait
-        self.sent_at, self.ended_at = 0.0, math.inf
-        self.attempts = self.releases = 0  # KLOCKs that may have succeeded; KUNLOCKs sent
-        self.is_queued = self.was_gone = False
-        self.extend_at = math.inf
-        self.error: Exception | None = None
-        self.answered, self.released = threading.Event(), threading.Event()
-
-    def due(self, now: float) -> str | None:
-        if self.ended_at < math.inf:
-            return "KUNLOCK"
-        if self.lease.token:
-            return "KEXTEND" if now >= self.extend_at and not self.lease.is_lost else None
-        return None if self.is_queued or self.error else "KLOCK"
-
-    def send(self, command: str, call_id: int) -> tuple[object, ...]:
-        self.sent_at = monotonic()
-        if command == "KUNLOCK":
-            self.releases += 1
-            return (command, self.key, self.owner)
-        words = (command, self.key, self.owner, math.ceil(self.ttl * 1000))
-        if command == "KEXTEND":
-            return words
-        self.attempts += 1
-        wait_ms = math.ceil(min(self.deadline - self.sent_at, 86_400) * 1000)
-        return (*words, "WAIT", wait_ms, "ASYNC", call_id) if wait_ms > 0 else words
-
-    def receive(self, command: str, reply: Any) -> None:
-        self.is_queued = reply in (b"QUEUED", "QUEUED")
-        if command == "KUNLOCK":
-            self.was_gone = reply == 0 and self.releases == 1
-            self.released.set()
-        elif command == "KEXTEND":
-            if reply == self.lease.token and not self.lease.is_lost:
-                self.trust()
-            else:
-                self.error = reply if isinstance(reply, Exception) else None
-                self.lease._lost.set()
-        elif isinstance(reply, Exception):
-            self.fail(reply)
-        elif reply is None:
-            self.attempts -= 1
-            if monotonic() >= self.deadline:
-                self.fail(LockTimeout(f"the lock {self.name!r} is still taken"))
-        # An older grant may have expired. The next round repeats KLOCK, which renews the lease.
-        elif not self.is_queued and not self.error and monotonic() < self.sent_at + self.ttl / 2:
-            self.trust()
-            self.lease.token = reply
-            self.answered.set()
-
-    def trust(self) -> None:
-        self.lease._trusted_until = self.sent_at + self.ttl * 0.9  # allows for clock drift
-        self.extend_at = self.sent_at + self.ttl / 3
-
-    def fail(self, error: Exception) -> None:
-        if not self.answered.is_set():
-            self.error = error
-            self.answered.set()
+    def finish(self, reply: Any) -> None:
+        if not self.done.is_set():
+            self.reply = reply
+            self.done.set()
 
 
 class Locks:
-    """Takes locks with the settings of your client, which may come from `Sentinel.master_for`."""
+    """Sends the commands of all its callers on one connection, which doesn't belong to your pool.
+
+    It copies the settings of your client, which may come from `Sentinel.master_for`.
+    """
 
     def __init__(self, client: redis.Redis) -> None:
         self._pool: Any = client.connection_pool
         manager = getattr(self._pool, "sentinel_manager", None)
         self._sentinels = deque(manager.sentinels if manager else ())
-        self._calls: dict[int, _Call] = {}  # in the order of their arrival
+        self._inbox: deque[_Request] = deque()
         self._ids, self._mutex, self._wake = count(1), threading.Lock(), threading.Event()
-        self._thread: threading.Thread | None = None
+        self._thread = threading.Thread()
         self._outage: Exception | None = None
 
     @contextmanager
@@ -145,153 +69,138 @@ class Locks:
     ) -> Iterator[Lease]:
         """Waits in the lock's queue, and extends the lease until the block ends.
 
-        Times are in seconds. `wait=0` tries once, and setting `stop` gives up the wait.
-        Raises one of this file's four errors, or redis-py's error if it is permanent.
+        Times are in seconds, and `wait=0` tries once. Raises `LockError` if the lock stays taken,
+        `CancelledError` if you set `stop` during the wait, `redis.TimeoutError` in an outage, and
+        `LockNotOwnedError` after a block whose lock was lost.
         """
-        if not (isinstance(name, str) and name and 0.1 <= ttl < math.inf and wait >= 0):
-            raise ValueError("a lock needs a name, a ttl of at least 0.1 s and a wait of 0 or more")
-        call_id, call = next(self._ids), _Call(name, ttl, wait, stop)
+        if not (isinstance(name, str) and name and 0.1 <= ttl < math.inf and 0 <= wait < 1e9):
+            raise ValueError("a lock needs a name, a ttl of at least 0.1 s and a finite wait >= 0")
+        key, owner, now = name.encode(), uuid.uuid4().hex, monotonic()
+        words, lease, is_lost = (key, owner, math.ceil(ttl * 1000)), Lease(0, 0), False
+        try:
+            while not lease.token:
+                grant = _Request("KLOCK", *words, wait_end=now + wait, stop=stop)
+                if self._send(grant, now + max(wait + 1, 5)) is None:
+                    raise LockError(f"the lock {name!r} is still taken")
+                if monotonic() < grant.sent_at + ttl / 3:  # An older grant may have expired.
+                    lease = Lease(grant.reply, grant.sent_at + ttl * 0.9)  # allows for clock drift
+            threading.Thread(target=self._extend, args=(lease, ttl, words), daemon=True).start()
+            yield lease
+            is_lost = lease.is_lost
+        finally:  # The release also cancels a wait, or a grant that is still in flight.
+            lease._lost.set()
+            release = _Request("KUNLOCK", key, owner)
+            with suppress(redis.TimeoutError):  # The lease then expires.
+                self._send(release, monotonic() + min(ttl, 10))
+        if is_lost or (release.reply == 0 and release.send_count == 1):
+            raise LockNotOwnedError(f"the lock {name!r} was lost") from self._outage
+
+    def _extend(self, lease: Lease, ttl: float, words: tuple[object, ...]) -> None:
+        with suppress(redis.TimeoutError, CancelledError):
+            try:
+                while not lease.wait_lost(lease._trusted_until - ttl * 0.6 - monotonic()):
+                    extension = _Request("KEXTEND", *words, stop=lease._lost)
+                    if self._send(extension, lease._trusted_until) != lease.token or lease.is_lost:
+                        break
+                    lease._trusted_until = extension.sent_at + ttl * 0.9
+            finally:
+                lease._lost.set()
+
+    def _send(self, request: _Request, deadline: float) -> Any:
         try:
             with self._mutex:
-                self._calls[call_id] = call
-                if not (self._thread and self._thread.is_alive()):
+                if not self._thread.is_alive():  # also after a fork
                     self._thread = threading.Thread(target=self._run, name="locks", daemon=True)
                     self._thread.start()
+            self._inbox.append(request)
             self._wake.set()
-            # The server ends the wait. This limit applies only if its reply doesn't arrive.
-            if not call.answered.wait(min(max(wait + 1, 5), threading.TIMEOUT_MAX)):
-                raise LockUnavailable(f"no server answered for the lock {name!r}") from self._outage
-            if call.error and not call.lease.token:
-                raise call.error
-            if call.lease.is_lost:
-                raise LockLost(f"the lock {name!r} was lost before its job began")
-            yield call.lease
-            is_lost = call.lease.is_lost
-        finally:
-            with self._mutex:
-                call.ended_at = monotonic()
-                if not call.attempts:
-                    call.released.set()
-            call.lease._lost.set()
-            self._wake.set()
-            call.released.wait(min(ttl, _RELEASE_SECONDS))
-        if is_lost or call.was_gone:
-            raise LockLost(f"the lock {name!r} was lost") from call.error or self._outage
+            request.done.wait(deadline - monotonic())
+        finally:  # No later round sends the request, so a KLOCK never follows its KUNLOCK.
+            if not request.done.is_set():
+                request.finish(redis.TimeoutError(f"no lock server replied: {self._outage}"))
+        if isinstance(request.reply, Exception):
+            raise request.reply
+        return request.reply
 
     def _run(self) -> None:
-        connection, busy_at = None, monotonic()
+        connection = None
+        pending: list[_Request] = []
         while True:
+            self._wake.wait(0.01 if any(not each.done.is_set() for each in pending) else None)
             self._wake.clear()
-            with self._mutex:
-                self._sweep()
-                if self._calls:
-                    busy_at = monotonic()
-                elif not connection or monotonic() > busy_at + 1:
-                    self._thread = None
-                    break
+            pending += [self._inbox.popleft() for _ in range(len(self._inbox))]
+            for request in pending:
+                if request.stop and request.stop.is_set():
+                    request.finish(CancelledError("the wait for the lock was stopped"))
+            pending = [each for each in pending if not each.done.is_set()]
             try:
                 connection = connection or self._connect()
-                if not self._run_round(connection):
-                    self._wake.wait(0.01)
+                self._run_round(connection, pending)
+                self._outage = None
             except Exception as error:
                 if connection:
                     connection.disconnect()
-                connection = None
-                self._start_over(error)
+                connection, self._outage = None, error
+                for request in pending:  # Waits end with their connection, so they are sent again.
+                    request.wait_id = 0
+                    if not _is_temporary(error):
+                        request.finish(error)
                 sleep(0.1)
-        if connection:
-            connection.disconnect()
-
-    def _sweep(self) -> None:
-        now = monotonic()
-        for call_id, call in list(self._calls.items()):
-            if call.released.is_set() or now > call.ended_at + call.ttl + _RELEASE_SECONDS:
-                del self._calls[call_id]
-            elif call.stop and call.stop.is_set():
-                call.fail(LockCancelled(f"the wait for the lock {call.name!r} was stopped"))
 
     def _connect(self) -> Any:
-        connection = _new_connection(self._pool, self._pool.connection_kwargs.get("socket_timeout"))
-        if not self._sentinels:
-            connection.connect()
-            return connection
-        # redis-py's own search starts with the last Sentinel that answered, often the failed node.
-        sentinel = _new_connection(self._sentinels[0].connection_pool, 2)
-        self._sentinels.rotate(-1)
-        try:
-            sentinel.send_command("SENTINEL", "GET-MASTER-ADDR-BY-NAME", self._pool.service_name)
+        connection = _new_connection(self._pool, timeout=5)
+        if self._sentinels:  # redis-py's own search would start with the failed node again.
+            self._sentinels.rotate()
+            sentinel = _new_connection(self._sentinels[0].connection_pool, timeout=2)
+            name = self._pool.service_name
+            sentinel.send_command("SENTINEL", "GET-MASTER-ADDR-BY-NAME", name)
             master = sentinel.read_response(disable_decoding=True)
-        finally:
             sentinel.disconnect()
-        if not master:
-            raise redis.ConnectionError(f"{sentinel.host} knows no {self._pool.service_name!r}")
-        address = (master[0].decode(), int(master[1]))
-        if address != (sentinel.host, sentinel.port):
-            self._sentinels.rotate(1)  # This Sentinel will still answer if the master fails.
-        connection.connect_to(address)
+            if not master:
+                raise redis.ConnectionError(f"Sentinel knows no master {name!r}")
+            connection.connect_to((master[0].decode(), int(master[1])))
         return connection
 
-    def _run_round(self, connection: Any) -> bool:
-        """Sends one pipeline, and handles its replies. Returns whether it had new commands."""
-        with self._mutex:
-            now = monotonic()
-            calls = [(i, call) for i, call in self._calls.items() if not call.released.is_set()]
-            due = [(command, i, call) for i, call in calls if (command := call.due(now))]
-            due = sorted(due, key=lambda each: each[0] == "KLOCK")[:_ROUND_SIZE]  # holders first
-            commands = [call.send(command, i) for command, i, call in due]
-        polls = any(call.is_queued for _, call in calls)
-        if polls:
-            # KPOLL replies at once if a command follows it. Unlike PING, HELLO needs no permission.
-            commands += [("KPOLL",), ("HELLO",)]
-        if commands:
-            connection.send_packed_command(connection.pack_commands(commands))
-            for command, _, call in due:
-                call.receive(command, _read(connection))
-            if polls:
-                for call_id, result in connection.read_response():
-                    if (waiter := self._calls.get(call_id)) and waiter.is_queued:
-                        waiter.receive("KLOCK", _unless_temporary(result))
-                connection.read_response()
-            self._outage = None
-        return bool(due)
-
-    def _start_over(self, error: Exception) -> None:
-        """Waits end with their connection, so the next round sends them again."""
-        self._outage = error
-        with self._mutex:
-            for call in self._calls.values():
-                call.is_queued = False
-                if not _is_temporary(error):
-                    call.fail(error)
-                    if call.ended_at < math.inf:
-                        call.released.set()
+    def _run_round(self, connection: Any, pending: list[_Request]) -> None:
+        """Sends one pipeline. It has at most 500 new waits, so a burst can't delay a holder."""
+        due = [each for each in pending if not each.wait_id and not each.done.is_set()]
+        due = [each for each in due if not each.wait_end] + [e for e in due if e.wait_end][:500]
+        commands = []
+        for request in due:
+            request.sent_at, request.send_count = monotonic(), request.send_count + 1
+            request.wait_id, left_ms = next(self._ids), int((request.wait_end - monotonic()) * 1000)
+            options = ("WAIT", left_ms, "ASYNC", request.wait_id) if left_ms > 0 else ()
+            commands.append(request.words + options)
+        # KPOLL replies at once if a command follows it, and HELLO needs no permission.
+        commands += [("KPOLL",), ("HELLO",)]
+        connection.send_packed_command(connection.pack_commands(commands))
+        replies = {request.wait_id: _read(connection) for request in due}
+        replies.update(connection.read_response())
+        connection.read_response()
+        for request in pending:
+            reply = replies.get(request.wait_id, "QUEUED")
+            if reply not in ("QUEUED", b"QUEUED") and not _is_temporary(reply):
+                request.finish(reply)
+        if failure := next(filter(_is_temporary, replies.values()), None):
+            raise failure
 
 
-def _new_connection(pool: Any, timeout: float | None) -> Any:
-    timeouts = dict.fromkeys(("socket_timeout", "socket_connect_timeout"), timeout or 5)
-    no_retries = {"retry": Retry(NoBackoff(), 0), "health_check_interval": 0}
-    return pool.connection_class(**{**pool.connection_kwargs, **timeouts, **no_retries})
+def _new_connection(pool: Any, timeout: float) -> Any:
+    options = {"socket_timeout": timeout, "socket_connect_timeout": timeout}
+    retries = {"retry": Retry(NoBackoff(), 0), "health_check_interval": 0}
+    return pool.connection_class(**pool.connection_kwargs | options | retries)
 
 
 def _read(connection: Any) -> Any:
     try:
         return connection.read_response()
     except redis.ResponseError as error:
-        return _unless_temporary(error)
+        return error
 
 
-def _unless_temporary(reply: Any) -> Any:
-    """Raises a temporary error. A permanent one concerns only its own call, so it is returned."""
-    if isinstance(reply, Exception) and _is_temporary(reply):
-        raise reply
-    return reply
-
-
-def _is_temporary(error: Exception) -> bool:
-    if isinstance(error, redis.ConnectionError):
-        is_bad_certificate = isinstance(error.__context__, ssl.SSLCertVerificationError)
-        return not is_bad_certificate and not isinstance(error, redis.AuthenticationError)
-    errors = redis.exceptions
-    kinds = (redis.TimeoutError, errors.ClusterDownError, errors.TryAgainError)
-    codes = ("CLUSTERDOWN", "LATE", "TRYAGAIN", "UNCERTAIN")
-    return isinstance(error, kinds) or str(error).split(" ")[0] in codes
+def _is_temporary(reply: object) -> bool:
+    if isinstance(reply, redis.ConnectionError):
+        is_bad_certificate = isinstance(reply.__context__, ssl.SSLCertVerificationError)
+        return not is_bad_certificate and not isinstance(reply, redis.AuthenticationError)
+    has_code = str(reply).startswith(("CLUSTERDOWN ", "LATE ", "TRYAGAIN ", "UNCERTAIN "))
+    return has_code or isinstance(reply, (redis.TimeoutError, ClusterDownError, TryAgainError))

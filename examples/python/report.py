@@ -4,8 +4,9 @@ import os
 import sys
 
 import redis
+from redis.exceptions import LockNotOwnedError
 
-from fencepost_lock import LockLost, Locks
+from fencepost_lock import Locks
 
 url = os.environ.get("FENCEPOST_URL", "redis://127.0.0.1:7379")
 locks = Locks(redis.Redis.from_url(url, socket_timeout=5, client_name=f"report-{os.getpid()}"))
@@ -17,5 +18,5 @@ try:
             if lease.wait_lost(timeout=1):  # stands for a second of work; see also `is_lost`
                 break
             print(f"writing part {part} with token {lease.token}", flush=True)
-except LockLost as error:
+except LockNotOwnedError as error:
     sys.exit(f"the report is incomplete: {error}")

@@ -5,8 +5,9 @@ import os
 import sys
 
 from redis.asyncio import Redis
+from redis.exceptions import LockNotOwnedError
 
-from fencepost_lock_async import LockLost, Locks
+from fencepost_lock_async import Locks
 
 
 async def main() -> None:
@@ -23,5 +24,5 @@ async def main() -> None:
 
 try:
     asyncio.run(main())
-except LockLost as error:
+except LockNotOwnedError as error:
     sys.exit(f"the report is incomplete: {error}")

@@ -47,7 +47,6 @@ func main() {
 	client := connect(s)
 	defer client.Close()
 	locks := fencepost.New(client)
-	defer locks.Close()
 	report(event{"event": "ready"})
 
 	callers := map[int64]caller{}
