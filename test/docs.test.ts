@@ -17,6 +17,7 @@ const folders = [
   'test',
   'test/bench',
   'compat',
+  'examples',
 ];
 const pages = new Map(
   folders
@@ -93,7 +94,7 @@ function missingPaths(texts: ReadonlyMap<string, string>): readonly string[] {
 }
 
 function isMissing(word: string): boolean {
-  const isFromRoot = /^(src|test|compat|docs|deploy|dashboard|bin|\.ci)\//.test(word);
+  const isFromRoot = /^(src|test|compat|examples|docs|deploy|dashboard|bin|\.ci)\//.test(word);
   if (!isFromRoot && !word.endsWith('.ts')) return false;
   const name = word.replaceAll('.', '\\.').replaceAll('*', '[^/]*');
   const pattern = new RegExp(`${isFromRoot ? '^' : '(^|/)'}${name}$`);
