@@ -1,6 +1,7 @@
 """A Fencepost lock for threads. Copy this file. It needs Python 3.10+ and redis-py 5 to 8."""
 
 import math
+import os
 import ssl
 import threading
 import uuid
@@ -75,7 +76,7 @@ class Locks:
         """
         if not (isinstance(name, str) and name and 0.1 <= ttl < math.inf and 0 <= wait < 1e9):
             raise ValueError("a lock needs a name, a ttl of at least 0.1 s and a finite wait >= 0")
-        key, owner, now = name.encode(), uuid.uuid4().hex, monotonic()
+        key, owner, now, pid = name.encode(), uuid.uuid4().hex, monotonic(), os.getpid()
         words, lease, is_lost = (key, owner, math.ceil(ttl * 1000)), Lease(0, 0), False
         try:
             while not lease.token:
@@ -91,7 +92,8 @@ class Locks:
             lease._lost.set()
             release = _Request("KUNLOCK", key, owner)
             with suppress(redis.TimeoutError):  # The lease then expires.
-                self._send(release, monotonic() + min(ttl, 10))
+                if os.getpid() == pid:  # A forked child must not release its parent's lock.
+                    self._send(release, monotonic() + min(ttl, 10))
         if is_lost or (release.reply == 0 and release.send_count == 1):
             raise LockNotOwnedError(f"the lock {name!r} was lost") from self._outage
 
@@ -151,7 +153,7 @@ class Locks:
         connection = _new_connection(self._pool, timeout=5)
         if self._sentinels:  # redis-py's own search would start with the failed node again.
             self._sentinels.rotate()
-            sentinel = _new_connection(self._sentinels[0].connection_pool, timeout=2)
+            sentinel = _new_connection(self._sentinels[0].connection_pool, timeout=3)
             name = self._pool.service_name
             sentinel.send_command("SENTINEL", "GET-MASTER-ADDR-BY-NAME", name)
             master = sentinel.read_response(disable_decoding=True)

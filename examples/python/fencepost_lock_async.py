@@ -88,9 +88,14 @@ class Locks:
             is_lost = lease.is_lost
         finally:  # The release also cancels a wait, or a grant that is still in flight.
             lease._trusted_until = 0
-            release = _Request("KUNLOCK", key, owner)
+            release, deadline = _Request("KUNLOCK", key, owner), monotonic() + min(ttl, 10)
             with suppress(redis.TimeoutError):  # The lease then expires.
-                await asyncio.shield(self._send(release, monotonic() + min(ttl, 10)))
+                try:
+                    await self._send(release, deadline)
+                except asyncio.CancelledError:  # asyncio.run would cancel a shielded task too.
+                    with suppress(redis.RedisError):
+                        await self._send(_Request(*release.words), deadline)
+                    raise
         if is_lost or (release.reply == 0 and release.send_count == 1):
             raise LockNotOwnedError(f"the lock {name!r} was lost") from self._outage
 
@@ -103,7 +108,7 @@ class Locks:
                 if token != lease.token or lease.is_lost:
                     break
                 lease._trusted_until = extension.sent_at + ttl * 0.9
-        except redis.RedisError as error:
+        except Exception as error:
             self._outage = self._outage or error
         lease._trusted_until = 0
         block.reschedule(0)
@@ -148,7 +153,7 @@ class Locks:
         connection = _new_connection(self._pool, timeout=5)
         if self._sentinels:  # redis-py's own search would start with the failed node again.
             self._sentinels.rotate()
-            sentinel = _new_connection(self._sentinels[0].connection_pool, timeout=2)
+            sentinel = _new_connection(self._sentinels[0].connection_pool, timeout=3)
             name = self._pool.service_name
             await sentinel.send_command("SENTINEL", "GET-MASTER-ADDR-BY-NAME", name)
             master = await sentinel.read_response(disable_decoding=True)

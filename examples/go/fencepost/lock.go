@@ -1,5 +1,5 @@
 // Package fencepost runs jobs under Fencepost locks. Copy this file into your project.
-// It needs Go 1.24 or later, and go-redis 9.
+// It needs Go 1.24 or later, and go-redis 9.8 or later.
 package fencepost
 
 import (
@@ -174,7 +174,8 @@ func (l *Locks) serve(o *redis.Options) error {
 		Dialer:   func(context.Context, string, string) (net.Conn, error) { return socket, nil },
 		Protocol: 2, MaxRetries: -1, ReadTimeout: 5 * time.Second, OnConnect: o.OnConnect,
 		DB: o.DB, ClientName: o.ClientName, Username: o.Username, Password: o.Password,
-		CredentialsProvider: o.CredentialsProvider,
+		CredentialsProvider:        o.CredentialsProvider,
+		CredentialsProviderContext: o.CredentialsProviderContext,
 	})
 	defer client.Close()
 	conn := client.Conn()
