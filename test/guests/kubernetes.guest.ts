@@ -396,7 +396,7 @@ describe('the manifest', () => {
     const deleted = desk('kubectl delete pod fencepost-3 --timeout 2m');
     await expect
       .poll(() => desk('kubectl logs fencepost-3'))
-      .toContain(/^this node.*/m.exec(guide)?.[0]);
+      .toContain('this node should not stop yet: the majority needs node 3');
     await desk(/`(kubectl exec .*'kill 1')`/.exec(guide)?.[1] ?? 'false');
     await deleted;
   });
