@@ -101,6 +101,7 @@ const setUp = 'cluster setup 127.0.0.2 127.0.0.3 127.0.0.4';
 async function expectToSetUp(project: string, fencepost: string): Promise<void> {
   await shell(project, `${fencepost} ${setUp}`).catch(async (failure) => {
     expect(String(failure)).toContain(`copy fencepost-${version}.tgz into`);
+    expect(String(failure)).not.toContain('npm error');
     await shell(project, `cp '${archive()}' . && ${fencepost} ${setUp}`);
   });
   await shell(project, 'npm install -g --offline --prefix machine ./node-1/fencepost.tgz');

@@ -1,5 +1,6 @@
 import { createHash } from 'node:crypto';
 import fs from 'node:fs';
+import { tmpdir } from 'node:os';
 import { basename, dirname, join } from 'node:path';
 import { fileURLToPath } from 'node:url';
 import { messageOf } from '../../base/errors.ts';
@@ -29,6 +30,24 @@ export function archiveChecksums(draft: Draft): readonly string[] {
   return presentArchives(draft).map((name) =>
     createHash('sha256').update(draft.read(name)).digest('hex'),
   );
+}
+
+/**
+ * Runs `npm pack`, on a copy if the package consists of hard links. pnpm links files with the same
+ * content to one file in its store. npm then either fails with "Exit handler never called", or
+ * writes links into the archive, which `npm install` skips.
+ */
+export function packFolder(folder: string, { destination }: { destination: string }): void {
+  const flags = ['--offline', '--ignore-scripts', '--loglevel=error', '--pack-destination'];
+  const isLinked = fs.statSync(join(folder, 'package.json')).nlink > 1;
+  // The destination may be inside the package, so it can't hold the copy.
+  const copy = isLinked ? fs.mkdtempSync(join(tmpdir(), 'fencepost-pack-')) : undefined;
+  try {
+    if (copy !== undefined) copyContents({ from: folder, to: copy });
+    runTool('npm', ['pack', ...flags, destination], copy ?? folder);
+  } finally {
+    if (copy !== undefined) fs.rmSync(copy, { recursive: true, force: true });
+  }
 }
 
 /** Returns the folder's Linux archives of this version, or else its npm archive. */
@@ -64,11 +83,22 @@ function packWithNpm(destination: string): string {
     (name) => !fs.existsSync(join(packageFolder, 'node_modules', name, 'package.json')),
   );
   if (moved !== undefined) throw refusal(`${advice}. The package ${moved} is installed elsewhere`);
-  const flags = ['--offline', '--ignore-scripts', '--loglevel=error', '--pack-destination'];
   try {
-    runTool('npm', ['pack', ...flags, destination], packageFolder);
+    packFolder(packageFolder, { destination });
   } catch (failure) {
     throw refusal(`${advice}. The cause: ${messageOf(failure)}`);
   }
   return npmArchive;
+}
+
+/** `fs.cpSync` would keep a read-only folder read-only, and then the copy couldn't be removed. */
+function copyContents({ from, to }: { from: string; to: string }): void {
+  for (const entry of fs.readdirSync(from, { withFileTypes: true })) {
+    const paths = { from: join(from, entry.name), to: join(to, entry.name) };
+    if (entry.isDirectory()) {
+      fs.mkdirSync(paths.to);
+      copyContents(paths);
+    } else if (entry.isFile()) fs.copyFileSync(paths.from, paths.to);
+    else fs.symlinkSync(paths.from, paths.to);
+  }
 }
