@@ -30,8 +30,8 @@ inspect() {
 
 # The trial also shows that the clock is plausible.
 check() {
-  sh install.sh --check
-  check_room
+  # restore.sh takes this exit code to mean that the node is unchanged.
+  (sh install.sh --check && check_room) || exit 100
   # The operator has already answered the installer's questions.
   sh install.sh --no-start < /dev/null
   [ -n "$wait" ] || return 0

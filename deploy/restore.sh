@@ -9,9 +9,12 @@ nodes='' job='' runtime='' program=''
 # shellcheck source=/dev/null
 . ./restore-job/plan.env
 first=${nodes%% *}
+untouched='This run has changed no data, and has stopped no node.'
+# The exit code of "restore-node.sh check" if it has installed nothing.
+refused=100
 
 main() {
-  outcome='This run has changed no data, and has stopped no node.'
+  outcome=$untouched
   trap 'echo "$outcome" >&2' EXIT
   trap 'exit 1' HUP INT TERM
   echo '1. Checking the machines and the backup.'
@@ -43,13 +46,41 @@ inspect() {
 replace_data() {
   check data
   ssh "${first#*=}" tee "node-${first%=*}/replaces" < restore-job/replaces > /dev/null
-  for node in $nodes; do on "$node" restore-node.sh check; done
+  prepare_nodes
   outcome='The restore is incomplete, and nodes may be stopped. Run the same command again.'
   echo '2. Stopping the nodes, and moving their data aside.'
   for node in $nodes; do on "$node" restore-node.sh empty; done
   echo '3. Restoring the backup.'
   on "$first" restore-node.sh restore "$(grep -sx drill restore-job/kind)"
   check lost
+}
+
+# A node that passes its check also gets the folder's program and files. So if the operator declines
+# on node 2, node 1 has already changed.
+prepare_nodes() {
+  changed=''
+  for node in $nodes; do
+    before=$outcome
+    changed="${changed:+$changed, }node ${node%=*}"
+    outcome=$(describe_changes)
+    on "$node" restore-node.sh check || {
+      status=$?
+      [ $status = $refused ] || exit $status
+      outcome=$before
+      exit 1
+    }
+  done
+}
+
+describe_changes() {
+  cat << END
+$untouched
+But it may already have replaced the program, settings, certificates and secrets on $changed.
+A running node reloads its certificates, and uses the rest after its next restart, so don't restart it yet.
+To restore, fix the cause, and run the same command again. If you change this folder, first repeat
+"fencepost cluster setup --restore". To keep the present data instead, run "fencepost cluster setup"
+in a folder with the cluster's newest files, and then the commands that it prints.
+END
 }
 
 # The program that wrote this job may not be on the PATH, but a colleague may have it only there.
