@@ -189,6 +189,20 @@ test('the installer warns a script of a downgrade, but not of an upgrade', night
   expect(sh(`cat etc/${config}`)).toContain('max-ttl 5000');
 });
 
+test('the installer orders 0.10.0 after 0.9.0, and before 1.0.0', () => {
+  const warningOf = ({ from, to }: { from: string; to: string }) => {
+    sh(`echo '{ "version": "${from}" }' > etc/package.json`);
+    return sh(`cd a/node-1; ${check} --new-program ${to} 2>&1`);
+  };
+  for (const [older, newer] of [
+    ['0.9.0', '0.10.0'],
+    ['0.10.0', '1.0.0'],
+  ] as const) {
+    expect(warningOf({ from: older, to: newer })).toBe('');
+    expect(warningOf({ from: newer, to: older })).toContain(`downgrade from ${newer} to ${older}`);
+  }
+});
+
 atTerminal('the installer asks before a downgrade at a terminal', nightly, () => {
   sh(`echo '{ "version": "0.100.0" }' > etc/package.json`);
   expect(['no\n', '\x04', 'yes\n'].map((input) => answer('a', input))).toEqual([1, 1, 0]);
