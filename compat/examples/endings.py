@@ -30,6 +30,25 @@ def release_at_end_of_asyncio_run():
     assert not observer.exists("job")
 
 
+def release_if_every_step_is_cancelled():
+    async def work(held):
+        async with fencepost_lock_async.Locks(redis.asyncio.Redis(port=port)).hold("job"):
+            held.set()
+            await asyncio.Event().wait()
+
+    async def main():
+        held = asyncio.Event()
+        task = asyncio.create_task(work(held))
+        await held.wait()
+        while task.cancel():  # as a cancel scope of AnyIO does
+            await asyncio.sleep(0)
+        async with asyncio.timeout(20):
+            while observer.exists("job"):
+                await asyncio.sleep(0.01)
+
+    asyncio.run(main())
+
+
 def cancel_block_if_login_cannot_be_fetched():
     class Vault(redis.CredentialProvider):
         is_down = False

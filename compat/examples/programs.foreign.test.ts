@@ -31,6 +31,7 @@ describe.skipIf(python === '')('the Python examples', () => {
 
   test.for([
     'release_at_end_of_asyncio_run',
+    'release_if_every_step_is_cancelled',
     'cancel_block_if_login_cannot_be_fetched',
     'keep_lock_if_forked_child_exits',
   ])('%s', async (name) => {

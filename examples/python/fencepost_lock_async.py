@@ -92,9 +92,9 @@ class Locks:
             with suppress(redis.TimeoutError):  # The lease then expires.
                 try:
                     await self._send(release, deadline)
-                except asyncio.CancelledError:  # asyncio.run would cancel a shielded task too.
+                except asyncio.CancelledError:  # The end of asyncio.run cancels an earlier shield.
                     with suppress(redis.RedisError):
-                        await self._send(_Request(*release.words), deadline)
+                        await asyncio.shield(self._send(_Request(*release.words), deadline))
                     raise
         if is_lost or (release.reply == 0 and release.send_count == 1):
             raise LockNotOwnedError(f"the lock {name!r} was lost") from self._outage
