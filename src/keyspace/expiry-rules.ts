@@ -54,6 +54,15 @@ export class ExpiryRules {
   /** Like `at`, for a lease or hold that already has an expiry. */
   move(hold: Hold, requestedMs: number, nowMs: number, family: CommandFamily): Expiry {
     const moved = this.at(requestedMs, nowMs, family);
+    // A repeated KLOCK writes the old expiry again, which a lowered `max-ttl` must not shorten.
+    const isKept = family === 'fencepost' && requestedMs === hold.expiresAtMs;
+    if (isKept && moved.expiresAtMs !== requestedMs) {
+      return {
+        expiresAtMs: requestedMs,
+        serverExpiresAtMs: hold.serverExpiresAtMs,
+        isImplied: false,
+      };
+    }
     // The owner may still rely on the margin of its earlier request, unless it gives up that time.
     const isExtension = hold.expiresAtMs !== NEVER && moved.expiresAtMs >= hold.expiresAtMs;
     if (!isExtension || moved.serverExpiresAtMs >= hold.serverExpiresAtMs) return moved;
