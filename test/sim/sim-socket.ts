@@ -386,6 +386,8 @@ export class SimSocket implements Socket {
       this.#mustDispatch ||= this.#connection?.closing === false && !mayWait && !mayDrop;
       this.#mustDrop ||= mayDrop && this.#isLongBlocked();
       if (this.#mustDrop) couldFail(dropsUnread);
+      // The node now discards the replies, so any further delay has another cause.
+      this.#blockedAtMicros = Number.POSITIVE_INFINITY;
       this.#connection?.loseSocket('connection error');
     });
   }
