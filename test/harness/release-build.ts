@@ -18,12 +18,13 @@ export const releases = {
   c1d39984: 'c1d39984637ae29e804c8be13e79d085a2d001b7',
   '61daf2e3': '61daf2e38ca4d6c137f7fe05b353acc59331683d',
   '79c9d585': '79c9d585d068112995444b543e52af6fdd08869a',
+  '73dafd8b': '73dafd8b7f8d634149585e60a2a2d048d456743d',
 } as const;
 
 export type Release = keyof typeof releases;
 
 /** The release from which a cluster upgrades to this build one node at a time. */
-export const lastRelease = '79c9d585' satisfies Release;
+export const lastRelease = '73dafd8b' satisfies Release;
 
 /** 0.6.0, the last release without a Linux archive. */
 export const lastNpmRelease = 'c1d39984' satisfies Release;

@@ -16,7 +16,7 @@ const clusters = samples.filter(
 /** ca9a0cd4 has another handshake, so its nodes and this build can't tell each other why. */
 const refusedClusters = samples.filter(
   ({ release, nodeCount, signal }) =>
-    !['ca9a0cd4', '19817d46', 'c1d39984', '61daf2e3', lastRelease].includes(release) &&
+    !['ca9a0cd4', '19817d46', 'c1d39984', '61daf2e3', '79c9d585', lastRelease].includes(release) &&
     nodeCount === 3 &&
     signal === 'SIGKILL',
 );

@@ -35,7 +35,8 @@ const stepsFrom = {
   '19817d46': [lastStep],
   c1d39984: [lastStep],
   '61daf2e3': [lastStep],
-  '79c9d585': [],
+  '79c9d585': [lastStep],
+  '73dafd8b': [],
 } satisfies Partial<Record<Release, readonly Step[]>>;
 
 /**

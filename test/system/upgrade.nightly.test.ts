@@ -1,6 +1,7 @@
 import { test } from 'vitest';
+import { lastRelease } from '../harness/release-build.ts';
 import { upgradeUnderLoad } from './rolling-upgrade.ts';
 
-test('an upgrade from 79c9d585 keeps all votes, without errors or alarms', async (context) => {
-  await upgradeUnderLoad('79c9d585', context);
+test('the last release upgrades with all votes, and without errors or alarms', async (context) => {
+  await upgradeUnderLoad(lastRelease, context);
 }, 1_800_000);
