@@ -21,7 +21,7 @@ import { temporaryFolder } from './temporary-folder.ts';
  * `replaced` is the data folder of an old node. 0.9.0 has added the job's clock to the record of a
  * hold. `DATA_FOLDER_WRITE=1` writes a missing sample of this version.
  */
-const versions = ['0.8.0', '0.9.0'];
+const versions = ['0.8.0', '0.9.0', '0.10.0'];
 const sampleOf = (version: string) => new URL(`./records-${version}.json.gz`, import.meta.url);
 const sample = sampleOf(fencepostVersion);
 const dayMs = 86_400_000;
@@ -54,7 +54,9 @@ test.for(versions)("a node that %s has marked as superseded doesn't start", asyn
 test.for([
   ['this build', '0.8.0', undefined],
   ['this build', '0.9.0', undefined],
+  ['this build', '0.10.0', undefined],
   ['0.8.0', '0.9.0', '79c9d585'],
+  ['0.9.0', '0.10.0', '73dafd8b'],
 ] as const)(
   "%s serves the restored data of %s, with a cron job's hold",
   { timeout: 600_000 },

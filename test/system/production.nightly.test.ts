@@ -210,21 +210,21 @@ test.skipIf(!isLinux || lacksRelease('c1d39984'))(
   },
 );
 
-test.skipIf(!isLinux || lacksRelease('79c9d585'))(
-  'the guide upgrades the folder of 0.8.0, leads back with its installers, and upgrades again',
+test.skipIf(!isLinux || lacksRelease('73dafd8b'))(
+  'the guide upgrades the folder of 0.9.0, leads back with its installers, and upgrades again',
   slow,
   async () => {
     const site = await Site.create();
     onTestFinished(() => site.remove());
-    site.writeArchive(await buildRelease('79c9d585'), '0.8.0');
-    await setUpWith(site, '79c9d585');
+    site.writeArchive(await buildRelease('73dafd8b'), '0.9.0');
+    await setUpWith(site, '73dafd8b');
     const hold = () => site.asAdmin('fencepost call KLOCK kept me 3600000');
     const token = await hold();
     const guide = [2, 3, 4, 5].flatMap((step) => blocksOf(step, 'upgrade')).join('');
     for (const [commands, version] of [
-      [guide, / 0\.9\.0$/gm],
-      [withOldCommand(guide), / 0\.8\.0$/gm],
-      [guide, / 0\.9\.0$/gm],
+      [guide, / 0\.10\.0$/gm],
+      [withOldCommand(guide), / 0\.9\.0$/gm],
+      [guide, / 0\.10\.0$/gm],
     ] as const) {
       await site.asAdmin(untilOk);
       expect(await site.paste(commands)).toContain('matches this folder');

@@ -2,23 +2,29 @@ import { join } from 'node:path';
 import { pathToFileURL } from 'node:url';
 import { expect, onTestFinished, test } from 'vitest';
 import { FencepostClient } from '../../src/index.ts';
+import { fencepostVersion } from '../../src/telemetry/version.ts';
 import { CriticalSection } from '../checker/critical-section.ts';
 import { elapse } from '../harness/elapse.ts';
 import { NodeGroup } from '../harness/node-group.ts';
 import { repositoryFolder } from '../harness/product.ts';
 import { buildRelease, lacksRelease } from '../harness/release-build.ts';
 
-/** 0.8.0. Its client blocks a connection for each waiter, and its nodes don't know `ASYNC`. */
-const release = '79c9d585';
+/** The client of 0.8.0 blocks a connection for each waiter, and its nodes don't know `ASYNC`. */
+const releases = [
+  ['0.8.0', '79c9d585'],
+  ['0.9.0', '73dafd8b'],
+] as const;
 
 /** No lease expires during the test, so a lock that is left behind stops all its waiters. */
 const patient = { ttlMs: 600_000, waitMs: 600_000 };
 const names = ['a', 'b', 'c'];
 const callersPerName = 10;
 
-test.skipIf(lacksRelease(release))(
-  'old and new clients share the same locks while their cluster is upgraded',
-  async () => {
+test.for(releases)(
+  'clients of %s and new ones share the same locks while their cluster is upgraded',
+  { timeout: 900_000 },
+  async ([version, release], { skip }) => {
+    skip(lacksRelease(release));
     const build = await buildRelease(release);
     const group = await NodeGroup.start({ build, partitionCount: 2 });
     onTestFinished(() => group.stop());
@@ -39,13 +45,13 @@ test.skipIf(lacksRelease(release))(
 
     group.useBuild(repositoryFolder());
     for (const id of group.ids) {
-      expect(await knowsAsync(group, id)).toBe(false);
+      expect(await versionOf(group, id)).toBe(version);
       expect(await load.countWaiters()).toBeGreaterThan(callersPerName);
       await group.end(id, 'SIGTERM');
       await load.progress();
       await group.start(id);
       await expect.poll(async () => (await group.runClusterCommand(id, 'status')).code).toBe(0);
-      expect(await knowsAsync(group, id)).toBe(true);
+      expect(await versionOf(group, id)).toBe(fencepostVersion);
       // A new leader serves the other nodes, and then the other way round.
       for (const leader of [id, (id % 3) + 1]) {
         await expect
@@ -59,11 +65,10 @@ test.skipIf(lacksRelease(release))(
     expect(load.problems).toEqual([]);
     await expect.poll(() => group.ask(1, 'KEYS', '*')).toEqual([]);
   },
-  900_000,
 );
 
-async function knowsAsync(group: NodeGroup, id: number): Promise<boolean> {
-  return JSON.stringify(await group.ask(id, 'COMMAND', 'LIST')).includes('kpoll');
+async function versionOf(group: NodeGroup, id: number): Promise<string | undefined> {
+  return /^fencepost_version:(\S+)/m.exec(String(await group.ask(id, 'INFO')))?.[1];
 }
 
 /** Each client has several callers for each lock, which take it in turns. */
