@@ -5,7 +5,14 @@ import { error, NULL, OK, type Reply } from '../../src/resp/reply.ts';
 import type { OpaquePacket } from '../../src/transport/packet.ts';
 import { checkCertainty } from './certainty.ts';
 import { type Journey, LateChecker } from './late-checker.ts';
-import { type LateWrite, markPrefix, requestsOf, targetOf, type WriteKind } from './late-write.ts';
+import {
+  type LateWrite,
+  lateTag,
+  markPrefix,
+  requestsOf,
+  targetOf,
+  type WriteKind,
+} from './late-write.ts';
 
 const LATE = error('LATE the command was delayed');
 const overwrites = 'a late command never overwrites a newer write';
@@ -166,6 +173,22 @@ describe('LateChecker', () => {
       const tail = send({ sentMs: 0, hungUpMs }, {}, connection);
       send({ sentMs: 600 }).run(601);
       head.run(800);
+      tail.run(1_000);
+    };
+    expect(runPipeline(900)).not.toThrow();
+    expect(runPipeline(700)).toThrow(overwrites);
+  });
+
+  test('a delay begins after a counter that the connection has started in time', () => {
+    const runPipeline = (hungUpMs: number) => () => {
+      const { checker, send, commit } = start();
+      const connection = {};
+      const key = `${lateTag}1:window`;
+      const times = { sentAtMicros: 0, arrivesAtMicros: 0, hungUpAtMicros: 1_000 * hungUpMs };
+      checker.sentWindow(key, { args: ['SET', key], pauses: [], ...times }, connection);
+      const tail = send({ sentMs: 0, hungUpMs }, {}, connection);
+      send({ sentMs: 600 }).run(601);
+      commit([{ kind: 'put', lease: { key, type: 'string', value: '0.0' } }], 800);
       tail.run(1_000);
     };
     expect(runPipeline(900)).not.toThrow();

@@ -68,6 +68,9 @@ interface Sent {
   isRefused: boolean;
 }
 
+/** All that decides whether a request is late, and which pipeline it belongs to. */
+type Route = Pick<Sent, 'journey' | 'connection' | 'passes'>;
+
 /** A write in the committed log. */
 interface Run {
   readonly sent: Sent;
@@ -131,6 +134,8 @@ export class LateChecker {
   readonly #partitionId: number;
   readonly #replicas = new LateReplicas();
   readonly #sent = new Map<number, Sent>();
+  /** By key: the commands that start a counter with an expiry, which have no ID. */
+  readonly #windows = new Map<string, Route>();
   readonly #byJourney = new WeakMap<Journey, Sent>();
   readonly #passes = new WeakMap<OpaquePacket, Pass>();
   /** The committed writes of each key or element. */
@@ -183,11 +188,18 @@ export class LateChecker {
     this.#byJourney.set(journey, sent);
   }
 
+  /** These commands aren't judged, but they too can start their pipeline in time. */
+  sentWindow(key: string, journey: Journey, connection: object): void {
+    this.#windows.set(key, { journey, connection, passes: [] });
+  }
+
   packetSent(packet: OpaquePacket): void {
     if (packet.kind !== 'request' || !packet.body.includes(lateTag)) return;
     const pass = { sentAtMicros: this.#options.nowMicros(), readAtMicros: Infinity };
     this.#passes.set(packet, pass);
-    for (const id of idsIn(packet.body.toString('latin1'))) this.#sent.get(id)?.passes.push(pass);
+    const text = packet.body.toString('latin1');
+    for (const id of idsIn(text)) this.#sent.get(id)?.passes.push(pass);
+    for (const [key, { passes }] of this.#windows) if (text.includes(key)) passes.push(pass);
   }
 
   packetRead(packet: OpaquePacket): void {
@@ -206,6 +218,10 @@ export class LateChecker {
       if (!this.#leases.has(key)) this.#createdIndexes.set(key, entry.index);
       this.#leases.set(key, effect.lease);
       const ranAtMicros = runMicros[at] ?? entry.appendedAtMicros;
+      const window = this.#windows.get(key);
+      if (window !== undefined && this.#findLateness(window, ranAtMicros) === undefined) {
+        this.#inTime.set(window.connection, this.#entry);
+      }
       if (key === counterKey) {
         this.#ran(Number(value) - this.#count, ranAtMicros, entry);
         this.#count = Number(value);
@@ -440,7 +456,7 @@ export class LateChecker {
   }
 
   /** Returns why a write is late, if the nodes could know that before it ran. */
-  #findLateness({ journey, passes }: Sent, ranAtMicros: number): Lateness | undefined {
+  #findLateness({ journey, passes }: Route, ranAtMicros: number): Lateness | undefined {
     const { profile } = this.#options;
     const { arrivesAtMicros, pauses } = journey;
     const hungUpAtMicros = findVisibleHangUp(journey, profile.drift);

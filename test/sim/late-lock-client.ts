@@ -139,12 +139,13 @@ export class LateLockClient {
   /** Starts a counter that expires, as a rate limit does. */
   #count(connection: ClientConnection): void {
     const { checker } = this.#options;
-    const key = `${lateTag}window:${this.#nextPlace}`;
+    const key = `${lateTag}${this.#nextPlace}:window`;
     const { leaderCount } = checker;
     let isDropped = false;
-    connection.ask(['SET', key, '0.0', 'NX', 'PX', '120000'], (reply) => {
+    const request = connection.ask(['SET', key, '0.0', 'NX', 'PX', '120000'], (reply) => {
       isDropped = isLateReply(reply);
     });
+    if (request && connection.socket) checker.sentWindow(key, request, connection.socket);
     connection.ask(['INCRBYFLOAT', key, '1.5'], (reply) => {
       // Only the leader that has dropped a command knows of it.
       if (!isDropped || leaderCount !== checker.leaderCount) return;
