@@ -41,6 +41,8 @@ interface Job extends Claim {
   untilMicros: number;
   /** Whether it has sent a release, after which an acquisition may be refused as late. */
   hasReleased: boolean;
+  /** The number of its releases that may still run. */
+  openReleaseCount: number;
 }
 
 const ifOwner = (then: string): string =>
@@ -117,6 +119,7 @@ export class RedlockClient {
       voters: new Set(),
       untilMicros: 0,
       hasReleased: false,
+      openReleaseCount: 0,
     };
     this.#job = job;
     if (hasOneAddress) this.#acquireThroughAny(job);
@@ -151,6 +154,9 @@ export class RedlockClient {
   #oversleep(job: Job): void {
     const { prng, scheduler, checker } = this.#options;
     const token = checker.findToken(job.key);
+    // An earlier attempt's release may end the lease before the vote of a slow node. That vote and
+    // a late acquisition's are a majority, whose extension succeeds on separate servers too.
+    const mayKeepVote = job.openReleaseCount > 0;
     const rememberedUntilMicros = untilOf(limits.votesMsMin, job.untilMicros);
     this.#after(job.untilMicros - scheduler.nowMicros + prng.between(1, 700_000), () => {
       const untilMicros = Math.min(rememberedUntilMicros, scheduler.nowMicros + extendMicros);
@@ -158,7 +164,7 @@ export class RedlockClient {
       for (const nodeId of job.list) {
         this.#send(job, nodeId, 'extend', job.sleeperTtlMs, (isDone, span) => {
           if (isDone === undefined || scheduler.nowMicros >= untilMicros) return;
-          if (!checker.ranAfter(job.key, token, span)) return;
+          if (mayKeepVote || !checker.ranAfter(job.key, token, span)) return;
           if (isDone) count += 1;
           check(2 * count <= job.list.length, 'a lost lock is never extended', () => job.owner);
         });
@@ -307,10 +313,12 @@ export class RedlockClient {
     const isFirst = !job.used.has(nodeId);
     job.used.add(nodeId);
     job.hasReleased ||= action === 'release';
+    if (action === 'release') job.openReleaseCount += 1;
     const args = this.#argsOf(job, action, `${ttlMs}`);
     connection.ask(args, (reply, span) => {
       this.#inFlight.set(nodeId, (this.#inFlight.get(nodeId) ?? 1) - 1);
       const isDone = outcomeOf(args, reply);
+      if (action === 'release' && isDone !== undefined) job.openReleaseCount -= 1;
       if (action !== 'acquire') job.granted.delete(nodeId);
       if (action === 'acquire' && isDone === false && isFirst && !job.hasReleased)
         checker.refused(job, span);

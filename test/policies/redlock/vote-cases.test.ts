@@ -411,3 +411,17 @@ test.each<[string, (voting: ReturnType<typeof start>) => unknown]>([
   expect(voting.holder()).toBe(owner);
   expect(voting.cluster.node(2).log.doctorEvents).toEqual([]);
 });
+
+test("a vote outlasts the lease that an old release ends, as a separate server's key does", () => {
+  const { cluster, acquire, extend, release, holder } = start();
+  acquire([1], { ttlMs: 1_000 });
+  cluster.run(700);
+  acquire([2], { ttlMs: 1_000 });
+  cluster.run(500);
+  // Node 1's vote has expired when node 3 reads both attempts, and the release between them.
+  acquire([3], { ttlMs: 1_000 });
+  release([3]);
+  expect(holder()).toBeNull();
+  acquire([3], { ttlMs: 1_000 });
+  expect(extend([1, 2, 3])).toEqual([0, 1, 1]);
+});
