@@ -482,7 +482,7 @@ const kforce: Command = {
   group: 'lease',
   since: 'fencepost 0.1.0',
   summary:
-    "Releases another client's lock. Returns 1, or 0 if it was free. Never deletes a counter.",
+    "Releases another client's lock. Returns 1, or 0 if none matches. Never deletes a counter.",
   complexity: 'O(1)',
   arguments: [
     KEY,
