@@ -25,7 +25,7 @@ function adviceOf(runbook: string): string {
   const links = [...runbook.matchAll(/docs\/([\w/-]+)\.md(#[\w-]+)?/g)].map(
     ([, page, anchor = '']) => `[${page}.md](../${page}.md${anchor})`,
   );
-  return links.length === 0 ? 'Follow its `runbook`.' : `See ${links.join(' and ')}.`;
+  return links.length === 0 ? 'Follow its `runbook`.' : links.join(', ');
 }
 
 /** Returns a value that follows its name, or that is folded (`>-`) into the more indented lines. */

@@ -128,6 +128,7 @@ const closed = 'The server closes the connection.';
 const paused = 'The node stops reading from a connection until it has answered earlier commands.';
 const notUnique =
   'The Redlock port returns an error. On the client port, only the first node grants the lock.';
+const asAbove = 'As in the previous row.';
 const forgotten = 'The node forgets some of the leases on the keys that expire most often.';
 
 const limitRows: Readonly<Record<string, readonly (readonly string[])[]>> = {
@@ -313,12 +314,12 @@ const limitRows: Readonly<Record<string, readonly (readonly string[])[]>> = {
     [
       "The position of the owner value in a Redlock library's command",
       `among the last ${count(limits.ownerArgumentCountMax)} arguments`,
-      notUnique,
+      asAbove,
     ],
     [
       'The length of a key locked by a Redlock library',
       `${count(limits.uniqueKeyBytesMax)} bytes`,
-      notUnique,
+      asAbove,
     ],
     [
       'Events that `KHISTORY` remembers',
@@ -340,7 +341,7 @@ const limitRows: Readonly<Record<string, readonly (readonly string[])[]>> = {
       'The rate at which the doctor records expired leases for a group of similar, unguarded keys',
       `${count(limits.lapsesPerSecondMax)} per second, after the first ` +
         `${count(limits.lapseBurstCount)}`,
-      forgotten,
+      asAbove,
     ],
     [
       'Stuck locks that the doctor tracks',
@@ -423,7 +424,7 @@ const limitRows: Readonly<Record<string, readonly (readonly string[])[]>> = {
       "Unanswered commands across all of a node's pipelining connections",
       `${count(limits.sharedRequestCount)} commands and ${bytes(limits.sharedBytes)}, ` +
         'divided among these connections',
-      paused,
+      asAbove,
     ],
     ['Slow commands queued on a leader', count(limits.slowRequestCountMax), refused],
   ],
