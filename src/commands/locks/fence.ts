@@ -22,7 +22,7 @@ export const kfence: Command = {
   group: 'lease',
   since: 'fencepost 0.1.0',
   summary:
-    'Returns 0 if it has received a larger token for this resource since the last flush, or 1.',
+    'Returns 1, or 0 if KFENCE has seen a larger token for this resource since the last flush.',
   complexity: 'O(1)',
   arguments: [
     { name: 'resource', type: 'key' },
