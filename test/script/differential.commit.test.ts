@@ -53,6 +53,14 @@ function withoutZeroSigns(text: string): string {
   return withoutLastDigits(withExponents(text).replace(/-(0(?![\d.ex])|inf)/g, '$1'));
 }
 
+/**
+ * Keeps Lua from folding `-1 * 0` into such a constant. A division by it gives an infinity with the
+ * wrong sign, which can change a comparison.
+ */
+function withoutFolding(script: string): string {
+  return script.replace(/\((-?\d[\w.-]*)\)/g, '(tonumber($1))');
+}
+
 describe.skipIf(lacks('redis-7.0'))(
   'scripts return the same replies and leave the same keys as in redis-server',
   () => {
@@ -174,18 +182,33 @@ describe.skipIf(lacks('redis-7.0'))(
 
     it('random scripts', { tags: 'nightly', timeout: 120_000 }, async () => {
       for (let index = 0; index < count; index += 1) {
-        const script = generateScript(new Prng(seed + index));
-        const test = { script, keys: ['k1', 'k2'], argv: ['v1', '7'] };
-        const theirs = await answerOrRestart(test);
-        if (theirs === undefined) continue;
-        if (unstable.test(theirs.bytes + theirs.keys)) continue;
-        const ours = ourAnswer(test);
-        if (withoutNames(ours.bytes) === withoutNames(theirs.bytes)) {
-          expect(withoutZeroSigns(ours.keys)).toBe(withoutZeroSigns(theirs.keys));
-        } else {
-          expect({ seed: seed + index, ...test, ...ours }).toEqual({ ...test, ...theirs });
-        }
+        const difference = await findDifference(generateScript(new Prng(seed + index)));
+        expect(difference?.ours, `seed ${seed + index}`).toEqual(difference?.theirs);
       }
     });
+
+    it('only a difference that needs a folded zero is excused', async () => {
+      const script = 'local zero = 0 return tostring(1 < 1 / ((-1) * (0)))';
+      expect(await findPlainDifference(script)).toBeDefined();
+      expect(await findDifference(script)).toBeUndefined();
+      // Redis 7.0 lacks this name.
+      expect(await findDifference('return (1) .. type(server)')).toBeDefined();
+    });
+
+    async function findDifference(script: string) {
+      const difference = await findPlainDifference(script);
+      return difference && (await findPlainDifference(withoutFolding(script)));
+    }
+
+    async function findPlainDifference(script: string) {
+      const test = { script, keys: ['k1', 'k2'], argv: ['v1', '7'] };
+      const theirs = await answerOrRestart(test);
+      if (theirs === undefined || unstable.test(theirs.bytes + theirs.keys)) return undefined;
+      const ours = ourAnswer(test);
+      const isSame =
+        withoutNames(ours.bytes) === withoutNames(theirs.bytes) &&
+        withoutZeroSigns(ours.keys) === withoutZeroSigns(theirs.keys);
+      return isSame ? undefined : { ours: { script, ...ours }, theirs: { script, ...theirs } };
+    }
   },
 );
