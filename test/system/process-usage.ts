@@ -5,6 +5,8 @@ export interface ProcessUsage {
   readonly cpuMs: number;
   /** Bytes written to files and sockets. */
   readonly writtenBytes: number;
+  /** The system calls that have written them. */
+  readonly writeCount: number;
 }
 
 /** The unit in /proc/PID/stat: USER_HZ is 100 on every Linux that Node.js supports. */
@@ -20,5 +22,7 @@ export function usageOf(pid: number): ProcessUsage {
     .map(Number);
   const io = readFileSync(`/proc/${pid}/io`, 'latin1');
   const [, wchar = '0'] = /^wchar: (\d+)$/m.exec(io) ?? [];
-  return { cpuMs: (user + system) * msPerTick, writtenBytes: Number(wchar) };
+  const [, syscw = '0'] = /^syscw: (\d+)$/m.exec(io) ?? [];
+  const cpuMs = (user + system) * msPerTick;
+  return { cpuMs, writtenBytes: Number(wchar), writeCount: Number(syscw) };
 }
