@@ -1,5 +1,6 @@
 import type { Server, Socket } from 'node:net';
 import { limits } from '../base/limits.ts';
+import { takeBuffered } from './buffered-bytes.ts';
 
 /**
  * A listening socket that stays open while the process changes the code that serves it, as when a
@@ -46,8 +47,7 @@ export class OpenPort {
     if (this.#held.size >= limits.heldConnectionCountMax) return void socket.destroy();
     let bytes = Buffer.alloc(0);
     const read = (): void => {
-      for (let chunk = socket.read(); chunk !== null; chunk = socket.read())
-        bytes = Buffer.concat([bytes, chunk]);
+      bytes = Buffer.concat([bytes, takeBuffered(socket)]);
       if (bytes.length > limits.readAheadBytesMax) drop();
     };
     const drop = (): void => {

@@ -1,4 +1,5 @@
 import { type ConnectOpts, Socket, type SocketConstructorOpts } from 'node:net';
+import { takeBuffered } from './buffered-bytes.ts';
 
 /** Receives the first `length` bytes of `buffer`, which is overwritten after the call. */
 type OnBytes = (buffer: Buffer, length: number) => void;
@@ -38,7 +39,7 @@ export function adoptSocket(socket: Socket, onBytes: OnBytes): Socket {
   const adopted = new Socket(options);
   if (Reflect.get(adopted, '_handle') !== handle) return socket;
   if (socket.readableLength > 0) {
-    const early: Buffer = socket.read();
+    const early = takeBuffered(socket);
     process.nextTick(() => adopted.destroyed || onBytes(early, early.length));
   }
   // Destroy the old socket, which has no connection now, so that the server stops tracking it.

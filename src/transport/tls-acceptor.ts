@@ -10,6 +10,7 @@ import {
 } from 'node:tls';
 import { limits } from '../base/limits.ts';
 import { setReadDeadline } from '../dial/read-deadline.ts';
+import { takeBuffered } from './buffered-bytes.ts';
 
 /** This node's certificate and the certificate authorities, which can change at any time. */
 export interface Certificates {
@@ -136,7 +137,7 @@ export class TlsAcceptor {
     if (socket.readableLength > helloBytesMax) return this.#fail(handshake, 'message too long');
     // After a long wait for its turn, the client may have left. The next pass then reads the end
     // of its input, which a socket reports only if it has no unread bytes.
-    handshake.hello = socket.read();
+    handshake.hello = takeBuffered(socket);
     socket.on('end', handshake.onLeft);
     setImmediate(() => {
       if (this.#ready.push(handshake) === 1) setImmediate(() => this.#beginNext());

@@ -49,6 +49,8 @@ const processSample = [
   'test/client/package.nightly.test.ts',
   'test/http/tls.commit.test.ts',
   'test/server/tls.commit.test.ts',
+  'test/transport/socket-adoption.commit.test.ts',
+  'test/transport/tls-acceptor.commit.test.ts',
   'test/transport/tls.commit.test.ts',
 ];
 

@@ -24,7 +24,7 @@ afterEach(() => {
   for (const each of opened.splice(0)) each.destroy();
 });
 
-async function openPair(): Promise<Pair> {
+async function openPair(early: readonly string[] = []): Promise<Pair> {
   const server = createServer({ allowHalfOpen: true, noDelay: true });
   server.listen({ host: '127.0.0.1', port: 0 });
   await once(server, 'listening');
@@ -33,6 +33,7 @@ async function openPair(): Promise<Pair> {
   const client = connect({ host: '127.0.0.1', port, allowHalfOpen: true });
   const pair = await new Promise<Pair>((resolve) => {
     server.once('connection', (accepted: Socket) => {
+      for (const chunk of early) accepted.push(chunk);
       const adopted = adoptSocket(accepted, (buffer, length) => {
         made.text += buffer.toString('latin1', 0, length);
         made.onText();
@@ -73,8 +74,15 @@ describe('an adopted socket', () => {
     expect(emitted).toBe(0);
   });
 
+  test('first passes on every chunk that the old socket had buffered', async () => {
+    const pair = await openPair(['a', 'bc', 'def']);
+    pair.client.end('g');
+    await once(pair.adopted.resume(), 'end');
+    expect(pair.text).toBe('abcdefg');
+  });
+
   test('reads only its own bytes, although all sockets share a buffer', async () => {
-    const pairs = await Promise.all(Array.from({ length: 20 }, openPair));
+    const pairs = await Promise.all(Array.from({ length: 20 }, () => openPair()));
     const texts = pairs.map((_, at) => String.fromCharCode(97 + at).repeat(200_000));
     for (const [at, { client }] of pairs.entries()) client.write(texts[at] ?? '');
     expect(await Promise.all(pairs.map((pair) => readUntil(pair, 200_000)))).toEqual(texts);
