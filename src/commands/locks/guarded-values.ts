@@ -29,8 +29,7 @@ const kwrite: Command = {
   group: 'lease',
   since: 'fencepost 0.1.0',
   summary:
-    'Stores a value next to a lock. With OWNER, that owner must hold the lock. Without OWNER, ' +
-    'it must be free.',
+    'Stores a value next to a lock. OWNER must hold the lock. Without OWNER, nobody may hold it.',
   complexity: 'O(1)',
   arguments: [KEY, VALUE, { name: 'owner', type: 'string', token: 'OWNER', optional: true }],
   runs: 'keys',
