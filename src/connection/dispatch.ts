@@ -11,7 +11,6 @@ import {
   wrongArity,
 } from '../commands/command.ts';
 import { refuseMonitor } from '../commands/connection/monitor.ts';
-import type { Session } from '../commands/connection/session.ts';
 import {
   type CommandObserver,
   isReport,
@@ -39,13 +38,6 @@ import {
   needsCluster,
   usersUnknown,
 } from './outage.ts';
-
-interface StartedCommand {
-  readonly session: Session;
-  readonly command: Command;
-  readonly args: readonly ByteString[];
-  readonly micros: number;
-}
 
 /** What a command waits for before it is dispatched: see `Share`, or the queue of slow work. */
 export type Postponement = 'no-open-wait' | 'no-request' | 'slow';
@@ -216,18 +208,19 @@ export class Dispatcher {
     // The node that runs a request reads the clock, and reports the command.
     if (request?.state === 'withheld' && command.runs !== 'session') return request;
     const micros = this.#turn.readClock() - beganMicros;
-    if (command.runs === 'session' && request?.chain !== undefined && !request.isAnswered) {
-      this.#reportLater(request, { session, command, args, micros });
-    } else if (command.runs === 'session' || request?.chain === undefined) {
+    if (command.runs === 'session' || request?.chain === undefined) {
       this.#observer.commandDone(session, command, args, micros, request?.reply ?? reply);
+      if (request?.chain !== undefined && !request.isAnswered) this.#countLaterError(request);
     }
     return request;
   }
 
   /** No leader reports EXEC or WATCH, and their replies may still turn out to be errors. */
-  #reportLater(request: Request, { session, command, args, micros }: StartedCommand): void {
+  #countLaterError(request: Request): void {
+    const reported = request.reply;
     request.addStep((reply, next) => {
-      this.#observer.commandDone(session, command, args, micros, reply);
+      const isNewError = reply.kind === 'error' && reply !== reported && reply.isCounted !== true;
+      if (isNewError) this.#observer.commandRefused(undefined, reply);
       next(reply);
     });
   }
