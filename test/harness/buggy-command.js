@@ -3,7 +3,7 @@
 import { Keyspace } from '../../dist/keyspace/keyspace.js';
 import { Overlay } from '../../dist/keyspace/overlay.js';
 
-breakMethod(Keyspace.prototype, 'acquire', 'bug:before');
+breakMethod(Keyspace.prototype, 'lock', 'bug:before');
 breakMethod(Overlay.prototype, 'set', 'bug:within');
 
 function breakMethod(prototype, name, brokenKey) {
