@@ -20,9 +20,11 @@ test('a waiter on any node gets the key events that a library has just turned on
   expect(await group.ask(follower, 'CONFIG', 'SET', 'NOTIFY-keyspace-events', 'Kg')).toBe('OK');
   for (const id of group.ids) {
     const waiter = await group.connect(id);
-    await waiter.send('SUBSCRIBE', '__keyspace@0__:report');
-    await group.ask(leader, 'SET', 'report', 'ann');
-    await group.ask(leader, 'DEL', 'report');
+    // A follower may still publish the events of the previous key.
+    const key = `report:${id}`;
+    await waiter.send('SUBSCRIBE', `__keyspace@0__:${key}`);
+    await group.ask(leader, 'SET', key, 'ann');
+    await group.ask(leader, 'DEL', key);
     expect(await waiter.takeMessages('del')).toHaveLength(1);
     waiter.close();
   }
