@@ -73,7 +73,9 @@ export async function startHaproxy(
     Connection.open(port).catch(() => undefined),
   );
   connection.close();
-  return { port, hostPorts, apiPort, process };
+  const balancer = { port, hostPorts, apiPort, process };
+  await untilChecked(balancer);
+  return balancer;
 }
 
 /**
@@ -83,9 +85,6 @@ export async function startHaproxy(
 export async function placeHosts(balancer: Balancer, nodeIds: readonly number[]): Promise<void> {
   const askForAll = (commandOf: (server: string) => string) =>
     ask(balancer, [1, 2, 3].map((id) => commandOf(`fencepost/node${id}`)).join(';'));
-  // A new HAProxy takes a node out after one failed check, until the node has passed four.
-  const passed = /^fencepost,node.*,UP,.*L7OK/gm;
-  await expect.poll(async () => (await ask(balancer, 'show stat')).match(passed)).toHaveLength(3);
   for (const [at, id] of nodeIds.entries()) {
     await askForAll(
       (name) => `set server ${name} state ${name.endsWith(`${id}`) ? 'ready' : 'drain'}`,
@@ -113,6 +112,14 @@ export async function reload(balancer: Balancer): Promise<void> {
 export function usesAllNodes({ process }: Balancer): boolean {
   const count = (state: string) => process.output.split(` is ${state}`).length;
   return count('DOWN') === count('UP');
+}
+
+/** A new HAProxy takes a node out after one failed check, until the node has passed four. */
+async function untilChecked(balancer: Balancer): Promise<void> {
+  const passed = /^fencepost,node.*,UP,.*L7OK/gm;
+  await eventually('all nodes have passed their checks', 30_000, async () =>
+    (await ask(balancer, 'show stat')).match(passed)?.length === 3 ? true : undefined,
+  );
 }
 
 /** A new worker waits a few seconds for a stick table, and hands over none during that time. */
