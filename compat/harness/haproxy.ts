@@ -74,7 +74,7 @@ export async function startHaproxy(
   );
   connection.close();
   const balancer = { port, hostPorts, apiPort, process };
-  await untilChecked(balancer);
+  await untilChecked(balancer, group.running.length);
   return balancer;
 }
 
@@ -115,10 +115,10 @@ export function usesAllNodes({ process }: Balancer): boolean {
 }
 
 /** A new HAProxy takes a node out after one failed check, until the node has passed four. */
-async function untilChecked(balancer: Balancer): Promise<void> {
+async function untilChecked(balancer: Balancer, nodeCount: number): Promise<void> {
   const passed = /^fencepost,node.*,UP,.*L7OK/gm;
-  await eventually('all nodes have passed their checks', 30_000, async () =>
-    (await ask(balancer, 'show stat')).match(passed)?.length === 3 ? true : undefined,
+  await eventually('the nodes have passed their checks', 30_000, async () =>
+    (await ask(balancer, 'show stat')).match(passed)?.length === nodeCount ? true : undefined,
   );
 }
 
