@@ -27,3 +27,15 @@ test('the error of a transaction that finds no leader is reported once', () => {
   cluster.run(2 * limits.leaderWaitMs);
   expect(countReports(cluster, 'CLUSTERDOWN')).toBe(1);
 });
+
+test('INFO counts an EXEC at once, and its error when that arrives', () => {
+  const cluster = new FreezingCluster({ keepsObserver: true }).lead(1);
+  cluster.isolate(2);
+  cluster.run(2_000);
+  const info = (section: string) => JSON.stringify(cluster.node(2).open().ask('INFO', section));
+  cluster.node(2).open().transaction('SET k v');
+  cluster.run(100);
+  expect(info('commandstats')).toContain('cmdstat_exec:calls=1,');
+  cluster.run(2 * limits.leaderWaitMs);
+  expect(info('errorstats')).toContain('errorstat_CLUSTERDOWN:count=1\\r');
+});
