@@ -29,7 +29,8 @@ const kwrite: Command = {
   group: 'lease',
   since: 'fencepost 0.1.0',
   summary:
-    'Stores a value next to a lock. OWNER must hold the lock. Without OWNER, nobody may hold it.',
+    'Stores a value next to a lock. OWNER must hold the lock. ' +
+    'Without OWNER, the lock must be free.',
   complexity: 'O(1)',
   arguments: [KEY, VALUE, { name: 'owner', type: 'string', token: 'OWNER', optional: true }],
   runs: 'keys',
