@@ -225,6 +225,41 @@ test("an old refusal doesn't end a wait that another connection has queued", asy
   expect((await scene.finish(waiting)).token).toBeGreaterThan(first.token);
 });
 
+test.for([
+  ['recovers', 2_500],
+  ['stays silent', 60_000],
+] as const)("an old refusal doesn't end a wait on a silent connection that %s", async ([, ms]) => {
+  const { scene, app, other, acquire, release, stall } = await start(1, { asyncWaitCountMax: 1 });
+  const [first] = [await acquire(other, 'job'), await acquire(other, 'busy')];
+  void scene.begin(app, (client) => client.acquire('busy', { ttlMs, waitMs: 600 })).catch(() => {});
+  await scene.wait(100);
+  stall(app, 2_600, 'requests');
+  // This reply comes before the refusal, so that the old connection seems to serve the wait again.
+  void scene.begin(app, (client) => client.get('busy'));
+  await scene.wait(10);
+  stall(app, 200, 'requests');
+  const { submit } = SimConnection.prototype;
+  const spy = vi.spyOn(SimConnection.prototype, 'submit');
+  onTestFinished(() => spy.mockRestore());
+  let isStalled = false;
+  spy.mockImplementation(function (this: SimConnection, ...args) {
+    if (!isStalled && args[0].includes('ASYNC')) {
+      isStalled = true;
+      this.stall(ms * 1_000, 'replies');
+    }
+    submit.apply(this, args);
+  });
+  const waiting = scene.begin(app, (client) => client.acquire('job', { ttlMs, waitMs }));
+  await scene.wait(10_000);
+  expect(isStalled).toBe(true);
+  expect(await scene.run(other, (client) => client.get('job'))).toMatchObject({ waiters: 1 });
+  await release(other, first);
+  const { scheduler } = scene.cluster.world;
+  const releasedMs = scheduler.nowMs;
+  expect((await scene.finish(waiting)).token).toBeGreaterThan(first.token);
+  expect(scheduler.nowMs - releasedMs).toBeLessThan(1_000);
+});
+
 test('a caller gets a free lock although each reply follows a silence', async () => {
   const { app, acquire } = await start(1);
   const { submit } = SimConnection.prototype;

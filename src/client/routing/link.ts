@@ -235,6 +235,7 @@ export class Link {
     copy.request.removeCopy(copy, reply === null ? 'refused' : 'answered');
     const isUsable = reply !== null && copy.request.options.wait?.isStale(copy) !== true;
     if (isUsable || !waitsElsewhere(copy)) this.lane.host.answer(copy, reply);
+    else this.lane.host.reroute(copy.request);
   }
 
   #fail(copy: Copy, failure: unknown): void {
@@ -246,6 +247,7 @@ export class Link {
     const outcome: Outcome = failure instanceof UncertainError || isUnreleased ? 'lost' : 'refused';
     copy.request.removeCopy(copy, outcome);
     if (!waitsElsewhere(copy)) this.lane.noteError(copy.request, failure, this);
+    else this.lane.host.reroute(copy.request);
   }
 
   /**
@@ -339,8 +341,11 @@ export class Link {
 
 /**
  * An old copy's refusal or stale token doesn't end a request whose wait would then stay in the
- * queue. If the lease still lasts, the newer copy gets it too.
+ * queue. If the lease still lasts, the newer copy gets it too. That copy's link may be silent, so
+ * the request may need a new one.
  */
-function waitsElsewhere({ request }: Copy): boolean {
-  return request.copies.some(({ waitId, link }) => waitId > 0 && link.isWorking);
+function waitsElsewhere({ request, sentAtMs }: Copy): boolean {
+  return request.copies.some(
+    (other) => other.waitId > 0 && (other.link.isWorking || other.sentAtMs > sentAtMs),
+  );
 }
