@@ -19,8 +19,11 @@ import { sicknessKinds } from './sick-parts.ts';
  */
 
 const candidateCount = 400;
-/** Ends the search for a feature that never occurs, such as a client that no longer works. */
-const roundsMax = 8;
+/**
+ * Ends the search for a feature that never occurs, such as a client that no longer works. A round
+ * may have one seed, and only about one in three seeds with late clients drops a command.
+ */
+const roundsMax = 30;
 
 /** The count that shows that a kind of client got replies, if the run has one. */
 const clientCounts: Readonly<Record<keyof Clients, keyof RunCounts | undefined>> = {
