@@ -329,7 +329,10 @@ test('EphemeralChecker detects a token that is granted twice', () => {
 describe('QueueChecker', () => {
   const work = { kind: 'command', caller: NOT_REPORTED, db: 0 } as const;
 
-  /** Writes the grant of the lock `a` to `owner` while these requests wait for it, in order. */
+  /**
+   * Writes the grant of the lock `a` to `owner` while these requests wait for it, in order. Their
+   * ids are also their owners.
+   */
   function grant(owner: string, requestId: string, ids: readonly string[], term = 1): void {
     const checker = new QueueChecker(bookOf());
     const waiting = ids.map((id, sequence) => ({
@@ -338,10 +341,8 @@ describe('QueueChecker', () => {
     }));
     checker.observe('node 1', { waiting, nowMs: 1 });
     // While the disk is busy, a request leaves the queue before its grant is written.
-    checker.observe('node 1', {
-      waiting: waiting.filter((_, at) => ids[at] !== requestId),
-      nowMs: 2,
-    });
+    const others = waiting.filter((_, at) => ids[at] !== requestId && ids[at] !== owner);
+    checker.observe('node 1', { waiting: others, nowMs: 2 });
     const token = tokenOf(2);
     const times = { expiresAtMs: NEVER, serverExpiresAtMs: NEVER };
     const fields = {
@@ -361,11 +362,7 @@ describe('QueueChecker', () => {
       kind: 'effects',
       payload,
     } as const;
-    checker.written(
-      'node 1',
-      [entry],
-      waiting.filter(({ work }) => work.requestId !== requestId),
-    );
+    checker.written('node 1', [entry], others);
   }
 
   test('accepts a grant to the first client in the queue', () => {
@@ -376,12 +373,18 @@ describe('QueueChecker', () => {
     expect(() => grant('first', 'w0', ['w1', 'w2'], 2)).not.toThrow();
   });
 
+  test('accepts a grant to the first waiter, which has returned as a new request', () => {
+    expect(() => grant('w1', 'w3', ['w1', 'w2'])).not.toThrow();
+  });
+
   test.each([
-    ['a client that overtakes another one', 'w2'],
-    ['a newcomer that overtakes the queue', acquiredId],
-    ['a newcomer with WAIT that overtakes the queue', 'w3'],
-  ])('detects %s', (_, requestId) => {
-    expect(() => grant('second', requestId, ['w1', 'w2'])).toThrow('in the order of the queue');
+    ['a client that overtakes another one', 'second', 'w2'],
+    ['a newcomer that overtakes the queue', 'second', acquiredId],
+    ['a newcomer with WAIT that overtakes the queue', 'second', 'w3'],
+    ['a waiter that returns and overtakes an earlier one', 'w2', 'w3'],
+    ['a former waiter without WAIT that overtakes the queue', 'w1', acquiredId],
+  ])('detects %s', (_, owner, requestId) => {
+    expect(() => grant(owner, requestId, ['w1', 'w2'])).toThrow('in the order of the queue');
   });
 
   test('detects a lock of a client that has stopped waiting', () => {

@@ -29,7 +29,7 @@ export class QueueChecker {
   readonly #book: LeaseBook;
   /** By node and partition, then by request id. */
   readonly #queues = new Map<string, Map<string, Queued>>();
-  /** By request id: the last ticket that any leader's queue has shown. */
+  /** By request id, and by key and owner: the last ticket that any leader's queue has shown. */
   readonly #tickets = new Map<string, Ticket>();
   /** By node and partition: the term of its last entry, and the log time at which that began. */
   readonly #terms = new Map<string, { readonly term: number; readonly sinceMs: number }>();
@@ -52,7 +52,7 @@ export class QueueChecker {
       const { requestId, args } = work;
       const sinceMs = known?.get(requestId)?.sinceMs ?? nowMs;
       queue.set(requestId, { key: args[1] ?? '', ticket, sinceMs });
-      this.#tickets.set(requestId, ticket);
+      this.#tickets.set(requestId, ticket).set(`${args[1]} ${args[2]}`, ticket);
     }
     this.#queues.set(name, queue);
   }
@@ -74,7 +74,7 @@ export class QueueChecker {
           if (known.has(requestId)) this.servedCount += 1;
           // The request may have waited at an earlier leader, or have left the queue while the disk
           // was busy. Without a ticket, it is a newcomer.
-          const ticket = this.#tickets.get(requestId);
+          const ticket = this.#findTicket(requestId, key, hold.owner);
           const grantedMs = holderOf(hold)?.sinceMs ?? 0;
           if (ticket === undefined && this.#mayHaveTicket(name, requestId, grantedMs)) continue;
           for (const [id, other] of known) {
@@ -88,6 +88,15 @@ export class QueueChecker {
         }
       }
     }
+  }
+
+  /**
+   * The wait of a silent connection returns as a new request with its old ticket. If it gets the
+   * lock at once, no queue shows that request.
+   */
+  #findTicket(requestId: string, key: string, owner: string): Ticket | undefined {
+    const own = this.#tickets.get(requestId);
+    return own ?? (requestId.startsWith('w') ? this.#tickets.get(`${key} ${owner}`) : undefined);
   }
 
   /**
