@@ -260,17 +260,68 @@ test.for([
   expect(scheduler.nowMs - releasedMs).toBeLessThan(1_000);
 });
 
-test('a caller gets a free lock although each reply follows a silence', async () => {
-  const { app, acquire } = await start(1);
-  const { submit } = SimConnection.prototype;
-  const spy = vi.spyOn(SimConnection.prototype, 'submit');
-  onTestFinished(() => spy.mockRestore());
-  spy.mockImplementation(function (this: SimConnection, ...args) {
-    if (args[0][0] === 'KLOCK') this.stall(1_300_000, 'replies');
-    submit.apply(this, args);
+test("an old error doesn't end a wait that another connection has queued", async () => {
+  const { scene, app, other, acquire, release, stall } = await start(1, { asyncWaitCountMax: 1 });
+  const [first] = [await acquire(other, 'job'), await acquire(other, 'busy')];
+  await acquire(app, 'free', { waitMs });
+  stall(app, 2_500, 'requests');
+  const controller = new AbortController();
+  const busy = scene.begin(app, (client) =>
+    client.acquire('busy', { ttlMs, waitMs, signal: controller.signal }).catch(() => {}),
+  );
+  const waiting = scene.begin(app, (client) => client.acquire('job', { ttlMs, waitMs }));
+  await scene.wait(100);
+  await scene.run(app, async () => controller.abort());
+  await scene.finish(busy);
+  await scene.wait(2_000);
+  const submit = vi.spyOn(SimConnection.prototype, 'submit');
+  onTestFinished(() => submit.mockRestore());
+  await scene.wait(10_000);
+  expect(submit.mock.calls.filter(([[name]]) => name === 'KLOCK')).toEqual([]);
+  await release(other, first);
+  expect((await scene.finish(waiting)).token).toBeGreaterThan(first.token);
+});
+
+describe('if each reply follows a silence', () => {
+  function delayReplies(ms: number) {
+    const { submit } = SimConnection.prototype;
+    const spy = vi.spyOn(SimConnection.prototype, 'submit');
+    onTestFinished(() => spy.mockRestore());
+    return spy.mockImplementation(function (this: SimConnection, ...args) {
+      if (args[0][0] === 'KLOCK') this.stall(ms * 1_000, 'replies');
+      submit.apply(this, args);
+    });
+  }
+
+  test('a caller gets a free lock', async () => {
+    const { app, acquire } = await start(1);
+    const spy = delayReplies(1_300);
+    expect((await acquire(app, 'job', { waitMs: 1_800 })).token).toBe(1);
+    expect(spy.mock.calls.filter(([[name]]) => name === 'KLOCK')).toHaveLength(2);
   });
-  expect((await acquire(app, 'job', { waitMs: 1_800 })).token).toBe(1);
-  expect(spy.mock.calls.filter(([[name]]) => name === 'KLOCK')).toHaveLength(2);
+
+  test.for([
+    [1, 1_300],
+    [1, 2_500],
+    [3, 1_300],
+    [3, 6_000],
+  ] as const)('a caller gets the error of %i nodes that need %i ms', async ([nodeCount, ms]) => {
+    const { app, acquire } = await start(nodeCount);
+    delayReplies(ms);
+    await expect(acquire(app, 'job', { ttlMs: 2 * ttlMs, waitMs: 30_000 })).rejects.toThrow(
+      'max-ttl',
+    );
+  });
+
+  test('a caller learns that the cluster has no leader', async () => {
+    const { scene, app, acquire } = await start(3);
+    const rest = scene.cluster.nodes.find((node) => node !== scene.cluster.leader);
+    for (const node of scene.cluster.nodes) if (node !== rest) node.process?.pause();
+    await scene.wait(6_000);
+    await expect(acquire(app, 'job', { waitMs: 8_000 })).rejects.toMatchObject({
+      code: 'CLUSTERDOWN',
+    });
+  });
 });
 
 test('a moved wait ignores the token of an expired lease from its old connection', async () => {

@@ -239,15 +239,19 @@ export class Link {
   }
 
   #fail(copy: Copy, failure: unknown): void {
-    const { options, isSettled, copies } = copy.request;
+    const { request } = copy;
+    const { options, isSettled, copies, refusedMs } = request;
     // Suppose that a frozen node has a wait and its release, which another node answers. When the
     // first node resumes, it grants the wait, and drops the release as late. No retry follows that.
     const isUnreleased =
       options.isRelease && isTemporary(failure) && (isSettled || copies.length > 1);
     const outcome: Outcome = failure instanceof UncertainError || isUnreleased ? 'lost' : 'refused';
-    copy.request.removeCopy(copy, outcome);
-    if (!waitsElsewhere(copy)) this.lane.noteError(copy.request, failure, this);
-    else this.lane.host.reroute(copy.request);
+    request.removeCopy(copy, outcome);
+    // A slow node always has a newer copy, so an error counts once a later attempt repeats it.
+    const isOld = !isTemporary(failure) && copy.sentAtMs < refusedMs && waitsElsewhere(copy);
+    if (!isOld) return this.lane.noteError(request, failure, this);
+    request.refusedMs = Math.min(refusedMs, runtime.nowMs());
+    this.lane.host.reroute(request);
   }
 
   /**
@@ -341,8 +345,7 @@ export class Link {
 
 /**
  * An old copy's refusal or stale token doesn't end a request whose wait would then stay in the
- * queue. If the lease still lasts, the newer copy gets it too. That copy's link may be silent, so
- * the request may need a new one.
+ * queue, even on a silent link. If the lease still lasts, the newer copy gets it too.
  */
 function waitsElsewhere({ request, sentAtMs }: Copy): boolean {
   return request.copies.some(
