@@ -29,7 +29,7 @@ export class QueueChecker {
   readonly #book: LeaseBook;
   /** By node and partition, then by request id. */
   readonly #queues = new Map<string, Map<string, Queued>>();
-  /** By request id, and by key and owner: the last ticket that any leader's queue has shown. */
+  /** By request id, and by owner: the last ticket that any leader's queue has shown. */
   readonly #tickets = new Map<string, Ticket>();
   /** By node and partition: the term of its last entry, and the log time at which that began. */
   readonly #terms = new Map<string, { readonly term: number; readonly sinceMs: number }>();
@@ -52,7 +52,8 @@ export class QueueChecker {
       const { requestId, args } = work;
       const sinceMs = known?.get(requestId)?.sinceMs ?? nowMs;
       queue.set(requestId, { key: args[1] ?? '', ticket, sinceMs });
-      this.#tickets.set(requestId, ticket).set(`${args[1]} ${args[2]}`, ticket);
+      const owner = args[args[0] === 'KMLOCK' ? 2 + Number(args[1]) : 2];
+      this.#tickets.set(requestId, ticket).set(`owner ${owner}`, ticket);
     }
     this.#queues.set(name, queue);
   }
@@ -74,7 +75,7 @@ export class QueueChecker {
           if (known.has(requestId)) this.servedCount += 1;
           // The request may have waited at an earlier leader, or have left the queue while the disk
           // was busy. Without a ticket, it is a newcomer.
-          const ticket = this.#findTicket(requestId, key, hold.owner);
+          const ticket = this.#findTicket(requestId, hold.owner);
           const grantedMs = holderOf(hold)?.sinceMs ?? 0;
           if (ticket === undefined && this.#mayHaveTicket(name, requestId, grantedMs)) continue;
           for (const [id, other] of known) {
@@ -94,9 +95,9 @@ export class QueueChecker {
    * The wait of a silent connection returns as a new request with its old ticket. If it gets the
    * lock at once, no queue shows that request.
    */
-  #findTicket(requestId: string, key: string, owner: string): Ticket | undefined {
+  #findTicket(requestId: string, owner: string): Ticket | undefined {
     const own = this.#tickets.get(requestId);
-    return own ?? (requestId.startsWith('w') ? this.#tickets.get(`${key} ${owner}`) : undefined);
+    return own ?? (requestId.startsWith('w') ? this.#tickets.get(`owner ${owner}`) : undefined);
   }
 
   /**
