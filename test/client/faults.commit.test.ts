@@ -282,6 +282,38 @@ test("an old error doesn't end a wait that another connection has queued", async
   expect((await scene.finish(waiting)).token).toBeGreaterThan(first.token);
 });
 
+test('a wait that was queued after an old error survives another one', async () => {
+  const { scene, app, other, acquire, release } = await start(1, { waitingPerKeyMax: 1 });
+  const first = await acquire(other, 'job');
+  const { submit } = SimConnection.prototype;
+  const spy = vi.spyOn(SimConnection.prototype, 'submit');
+  onTestFinished(() => spy.mockRestore());
+  let count = 0;
+  spy.mockImplementation(function (this: SimConnection, ...args) {
+    const isOwn = args[0][0] === 'KLOCK' && scene.connectionsOf(app).includes(this);
+    if (isOwn) count += 1;
+    if (isOwn && count % 2 === 1) {
+      this.stall(200_000, 'requests');
+      this.stall(1_600_000, 'replies');
+    }
+    submit.apply(this, args);
+  });
+  const fillQueueBriefly = async () => {
+    await scene.wait(80);
+    void scene
+      .begin(other, (client) => client.acquire('job', { ttlMs, waitMs: 500 }))
+      .catch(() => {});
+    await scene.wait(10_000);
+  };
+  const waiting = scene.begin(app, (client) => client.acquire('job', { ttlMs, waitMs }));
+  await fillQueueBriefly();
+  for (const connection of scene.connectionsOf(app)) connection.break();
+  await fillQueueBriefly();
+  await release(other, first);
+  expect((await scene.finish(waiting)).token).toBeGreaterThan(first.token);
+  expect(count).toBe(4);
+});
+
 describe('if each reply follows a silence', () => {
   function delayReplies(ms: number) {
     const { submit } = SimConnection.prototype;

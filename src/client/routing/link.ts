@@ -197,6 +197,7 @@ export class Link {
     if (copy === this.#trial) this.#endTrial();
     if (copy.waitId === 0 || reply !== 'QUEUED') return this.#finish(copy, reply);
     copy.isQueued = true;
+    copy.request.ignoredErrorMs = Number.POSITIVE_INFINITY;
     this.#waits.set(copy.waitId, copy);
     this.#flushSoon();
     if (!copy.request.isSettled) this.lane.host.noteQueued(copy.request);
@@ -240,17 +241,18 @@ export class Link {
 
   #fail(copy: Copy, failure: unknown): void {
     const { request } = copy;
-    const { options, isSettled, copies, refusedMs } = request;
+    const { options, isSettled, copies, ignoredErrorMs } = request;
     // Suppose that a frozen node has a wait and its release, which another node answers. When the
     // first node resumes, it grants the wait, and drops the release as late. No retry follows that.
     const isUnreleased =
       options.isRelease && isTemporary(failure) && (isSettled || copies.length > 1);
     const outcome: Outcome = failure instanceof UncertainError || isUnreleased ? 'lost' : 'refused';
     request.removeCopy(copy, outcome);
-    // A slow node always has a newer copy, so an error counts once a later attempt repeats it.
-    const isOld = !isTemporary(failure) && copy.sentAtMs < refusedMs && waitsElsewhere(copy);
+    // A temporary error doesn't end the request. A slow node always has a newer copy, so a
+    // permanent error is old only if its copy was sent before the first such error arrived.
+    const isOld = !isTemporary(failure) && copy.sentAtMs < ignoredErrorMs && waitsElsewhere(copy);
     if (!isOld) return this.lane.noteError(request, failure, this);
-    request.refusedMs = Math.min(refusedMs, runtime.nowMs());
+    request.ignoredErrorMs = Math.min(ignoredErrorMs, runtime.nowMs());
     this.lane.host.reroute(request);
   }
 
@@ -345,7 +347,7 @@ export class Link {
 
 /**
  * An old copy's refusal or stale token doesn't end a request whose wait would then stay in the
- * queue, even on a silent link. If the lease still lasts, the newer copy gets it too.
+ * queue. A newer copy counts even on a silent link. If the lease still lasts, it gets that too.
  */
 function waitsElsewhere({ request, sentAtMs }: Copy): boolean {
   return request.copies.some(

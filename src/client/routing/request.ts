@@ -112,8 +112,8 @@ export class PendingRequest {
   /** The copies that have failed, and the end of its pause. */
   failureCount = 0;
   resumeMs = 0;
-  /** When it first ignored an error because a newer copy might be waiting. */
-  refusedMs = Number.POSITIVE_INFINITY;
+  /** When it first ignored an old copy's error, since a node last queued its wait. */
+  ignoredErrorMs = Number.POSITIVE_INFINITY;
   /** The nodes that have used up its `patienceMs`, and the timer for that. */
   triedNodes: Set<Node> | undefined = undefined;
   patienceTimer: Timer | undefined = undefined;
