@@ -43,7 +43,8 @@ describe('negative control:', () => {
     expect(() => checker.acquired(grantOf('b', 0))).toThrow('a signal aborts before');
   });
 
-  test.for([1, 2])('a later caller passes one in the queue, and has asked %i times', (count) => {
+  /** Lets the second of two callers get the lock, after the first was queued. */
+  function overtake(count: number, hasRoom = true): void {
     const checker = new WaitChecker({
       scheduler,
       book: { versionsBetween: () => [] },
@@ -55,10 +56,20 @@ describe('negative control:', () => {
       checker.began({ caller: holder, names: ['job'], waitMs: 5_000, signal: undefined }, uuid);
     };
     begin(first);
+    if (!hasRoom) checker.refused(['KLOCK', 'job', first ?? '']);
     checker.observe([{ work: { args: ['KLOCK', 'job', first] } } as never]);
     begin(second);
     for (let at = 0; at < count; at += 1) checker.sent(['KLOCK', 'job', second ?? '']);
-    expect(() => checker.granted('job', `app-1:${second}`)).toThrow('keep their order');
+    checker.granted('job', `app-1:${second}`);
+  }
+
+  test.for([1, 2])('a later caller passes one in the queue, and has asked %i times', (count) => {
+    expect(() => overtake(count)).toThrow('keep their order');
+  });
+
+  test('a later caller passes one in the queue, unless its new connection had no room', () => {
+    expect(() => overtake(1, true)).toThrow('keep their order');
+    expect(() => overtake(1, false)).not.toThrow();
   });
 
   test('the doctor blames a lease that no caller has received', () => {

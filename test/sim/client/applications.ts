@@ -250,7 +250,7 @@ export class Applications {
         if (args[0] !== 'KLOCK') return;
         // A client whose connection has no room for another wait polls.
         if (args.includes('ASYNC')) this.waits.sent(args);
-        else this.waits.excuse(args);
+        else this.waits.refused(args);
       },
       onEnd: (commands, wasHealthy) => {
         if (!wasHealthy) for (const command of commands) this.waits.excuse(command);

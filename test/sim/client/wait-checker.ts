@@ -108,16 +108,19 @@ export class WaitChecker {
     }
   }
 
-  /** Called if the wait of a command has ended, because of its connection or of a limit. */
+  /** Called if the wait of a command has ended with its connection. */
   excuse(command: Words): void {
     const wait = this.#find(command);
     if (wait?.queued !== undefined) wait.isExcused = true;
   }
 
-  /** A wait that has no room on its new connection loses any place that its old one still gets. */
+  /**
+   * Called if the server or the client has found no room for a wait. It then loses any place that
+   * an old connection has, or still gets.
+   */
   refused(command: Words): void {
     const wait = this.#find(command);
-    if (wait !== undefined) wait.isExcused = true;
+    if (wait !== undefined && wait.waitMs > 0) wait.isExcused = true;
   }
 
   /** Called if an application's connections may be silent, so that its waits are passed over. */
