@@ -212,6 +212,26 @@ describe('the queue keeps its order', () => {
   });
 });
 
+test('waits return to their leader after a handover has failed', async () => {
+  const { scene, app, other, acquire, release } = await start(3);
+  const first = await acquire(other, 'job');
+  const waiting = scene.begin(app, (client) => client.acquire('job', { ttlMs, waitMs }));
+  await scene.wait(100);
+  const { leader, nodes, world } = scene.cluster;
+  const { leaders, handoverAtMicros } = world.health;
+  const target = nodes.find(({ process }) => !process?.partitions?.some((p) => p.raft.isLeader));
+  target?.process?.pause();
+  for (const { id } of leader.process?.partitions ?? []) {
+    leader.process?.administer((cluster) => cluster.transfer(id, target?.nodeId ?? 0));
+  }
+  await scene.wait(5_000);
+  expect(world.health.leaders).toBe(leaders);
+  expect(world.health.handoverAtMicros).toBeGreaterThan(handoverAtMicros);
+  expect(await scene.run(other, (client) => client.get('job'))).toMatchObject({ waiters: 1 });
+  await release(other, first);
+  expect((await scene.finish(waiting)).token).toBeGreaterThan(first.token);
+});
+
 test("an old refusal doesn't end a wait that another connection has queued", async () => {
   const { scene, app, other, acquire, release, stall } = await start(3, { asyncWaitCountMax: 1 });
   const [first] = [await acquire(other, 'job'), await acquire(other, 'busy')];

@@ -21,6 +21,8 @@ export const aftermathMicros = 2_000_000;
  * `false` excuses the server.
  */
 export class HealthWatch {
+  /** When a leader was last handing over. If it gives up, it keeps its term, but not its queue. */
+  handoverAtMicros = 0;
   readonly #options: HealthWatchOptions;
   readonly #stoppedAtMicros = new Map<number, number>();
   #linkChangedAtMicros = 0;

@@ -285,6 +285,7 @@ export class World {
         const waiting = node.process.router?.partitions.get(partition.id).queue.all ?? [];
         const { nowMs } = partition.keyspace;
         this.queues.observe(`${nodeId}:${partition.id}`, { waiting, nowMs });
+        if (partition.raft.transferring) this.health.handoverAtMicros = this.scheduler.nowMicros;
         this.applications?.waits.observe(waiting);
         this.#trace?.look(nodeId, partition);
         check(partition.waitingCount <= countMax, 'queues stay within their limits', () => {

@@ -78,7 +78,9 @@ export class Applications {
     this.waits = new WaitChecker({
       scheduler,
       book,
-      describeCluster: () => health.leaders && `${health.leaders} ${health.linkChangedAtMicros}`,
+      describeCluster: () =>
+        health.leaders &&
+        `${health.leaders} ${health.linkChangedAtMicros} ${health.handoverAtMicros}`,
       wasFlawlessSince: (name, sinceMicros) =>
         health.wasFlawlessSince(sinceMicros) && this.faults.hasSparedSince(name, sinceMicros),
     });

@@ -17,7 +17,7 @@ export interface Wait {
 export interface WaitCheckerOptions {
   readonly scheduler: Pick<Scheduler, 'nowMicros'>;
   readonly book: Pick<LeaseBook, 'versionsBetween'>;
-  /** Returns a text that changes with the leaders and their links; undefined in a failover. */
+  /** Returns a text that changes with leaders, handovers and links; undefined in a failover. */
   readonly describeCluster: () => string | undefined;
   /** Returns whether the cluster and this caller have had no fault since then. */
   readonly wasFlawlessSince: (callerName: string, sinceMicros: number) => boolean;
