@@ -52,6 +52,30 @@ describe('no lock stays without a holder', () => {
     expect(scene.heldKeys).toEqual([]);
   });
 
+  test('if the leader grants the wait of a node that has lost power', async () => {
+    const { scene, app, other, acquire, release } = await start(3);
+    const first = await acquire(other, 'job');
+    const controller = new AbortController();
+    const options = { ttlMs, waitMs, signal: controller.signal };
+    const waiting = scene.begin(app, (client) => client.acquire('job', options).catch(() => {}));
+    await scene.wait(100);
+    const { leader, nodes, world } = scene.cluster;
+    const next = nodes.find((node) => node !== leader)?.nodeId ?? 0;
+    for (const { id } of leader.process?.partitions ?? []) {
+      leader.process?.administer((cluster) => cluster.transfer(id, next));
+    }
+    await scene.wait(500);
+    scene.cluster.crash(leader, true);
+    for (const each of [app, other].flatMap((one) => scene.connectionsOf(one))) each.break();
+    await scene.run(app, async () => controller.abort());
+    await scene.finish(waiting);
+    await scene.wait(700);
+    const { grantCount } = world.book;
+    await release(other, first);
+    await scene.wait(10_000);
+    expect([world.book.grantCount - grantCount, scene.heldKeys]).toEqual([1, []]);
+  });
+
   test('if an acquisition arrives after its caller has given up', async () => {
     const { scene, app, acquire, stall } = await start(1);
     stall(app, 3_000, 'requests');

@@ -339,7 +339,9 @@ export class Link {
     this.#waits.clear();
     this.connection.keepAlive(false);
     this.connection.close();
-    for (const copy of copies) copy.request.removeCopy(copy, isAbandoned ? 'abandoned' : 'lost');
+    for (const copy of copies) {
+      copy.request.removeCopy(copy, isAbandoned || copy.waitId > 0 ? 'abandoned' : 'lost');
+    }
     const requests = copies.map(({ request }) => request);
     this.lane.noteEnd({ failure, isNodesFault, wasOpening, requests });
   }

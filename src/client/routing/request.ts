@@ -204,8 +204,9 @@ export class PendingRequest {
 
 /**
  * `refused`: the copy has certainly changed nothing. `lost`: the lease may be held, whatever other
- * nodes have replied. `abandoned`: the same, and the network may still deliver the copy, because
- * this client has closed its connection.
+ * nodes have replied. `abandoned`: the same, and the copy may still be granted later. The network
+ * may deliver it after this client has closed its connection, and a leader keeps a wait until it
+ * notices that the wait's node is gone.
  */
 export type Outcome = 'answered' | 'refused' | 'lost' | 'abandoned';
 
