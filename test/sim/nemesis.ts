@@ -19,6 +19,7 @@ export interface NemesisOptions {
   readonly roster: Roster;
   readonly operator: Operator;
   readonly tokens: TokenChecker;
+  readonly health: { look(): void };
   readonly trace: (line: string) => void;
   /** Called when the process of a node has crashed. */
   readonly died: (nodeId: number) => void;
@@ -317,6 +318,8 @@ export class Nemesis {
     if (kind === 'slow-disk') disk.slowMicros = prng.below(prng.pick(slowMicrosMost));
     else if (kind === 'stuck-disk') disk.stuck = true;
     else disk.failing = kind === 'disk-full' ? 'ENOSPC' : 'EIO';
+    // The fault may be over before the next regular look, although a slow write still lasts.
+    this.#options.health.look();
     scheduler.after(ms * 1_000, () => {
       this.#tell(`node ${node.nodeId}: ${kind} ends`);
       if (kind === 'slow-disk') disk.slowMicros = 0;

@@ -227,7 +227,7 @@ export class World {
       },
     });
     const parts = { profile, scheduler, network, roster, operator: this.operator, tokens };
-    this.nemesis = new Nemesis({ ...parts, prng: nemesisPrng, trace, died });
+    this.nemesis = new Nemesis({ ...parts, health: this.health, prng: nemesisPrng, trace, died });
     if (profile.hasSickParts) this.sickParts = new SickParts(this, nemesisPrng, trace);
     if (profile.workload !== undefined) this.applications = this.#makeApplications(prng);
   }
