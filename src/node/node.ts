@@ -33,7 +33,7 @@ import { LoopClock } from './clock.ts';
 import { Engine } from './engine.ts';
 import { Memory, usableHeapBytes } from './memory.ts';
 import { findOverloadMs, OverloadWatch } from './overload.ts';
-import { ClusterParts, tokensRefusal } from './peers.ts';
+import { ClusterParts } from './peers.ts';
 import { type NodeStatus, statusOf } from './status.ts';
 import { TurnLoop } from './turn-loop.ts';
 
@@ -53,7 +53,7 @@ export interface NodeOptions extends OpenOptions, ProcessLoop {
   /** See `KeyspaceOptions`. */
   readonly leaseGuardPercent: KeyspaceOptions['leaseGuardPercent'];
   readonly ttlMsMax?: KeyspaceOptions['ttlMsMax'];
-  /** Whether every new token is above the wall clock (`--tokens-above now`). */
+  /** Whether every new token is above the wall clock. False with `--tokens-above 0`. */
   readonly tokensFollowClock?: boolean;
   /** The `maxmemory` of this node, in bytes. */
   readonly memoryBytesMax: () => number;
@@ -139,12 +139,8 @@ export class Node {
       throw failure;
     }
     const node = this.#running;
-    if (data.cluster !== undefined) return node;
-    await readiness(node);
-    const refusal = tokensRefusal(node.partitions, this.#options.tokensAbove ?? 0);
-    if (refusal === undefined) return node;
-    await node.stop();
-    throw new FencepostError('BAD_OPTION', `the data folder already exists, but ${refusal}`);
+    if (data.cluster === undefined) await readiness(node);
+    return node;
   }
 
   #wait(entrance: Entrance<OpenData>, listener?: PartitionListener): Entrance<LoadedData> {
@@ -157,14 +153,16 @@ export class Node {
 /** Closes the store if loading fails. */
 async function load(
   data: OpenData,
-  { clock, leaseGuardPercent, ttlMsMax, tokensFollowClock, dataFolder: folder, log }: NodeOptions,
+  settings: NodeOptions,
   listener: PartitionListener | undefined,
 ): Promise<LoadedData> {
   const { store, partitionCount, founders } = data;
+  const { clock, tokensFollowClock, dataFolder: folder, log } = settings;
   const options = {
     partitionCount,
-    leaseGuardPercent,
-    ttlMsMax,
+    leaseGuardPercent: settings.leaseGuardPercent,
+    ttlMsMax: settings.ttlMsMax,
+    tokensAbove: settings.tokensAbove,
     // Not the loop's clock, which notices only at the next tick that a virtual machine has resumed.
     tokenFloor: tokensFollowClock === true ? () => tokenFloorAt(Date.now()) : undefined,
     electionTimeoutTicks: timing.electionTimeoutTicks,
@@ -197,7 +195,7 @@ async function readiness(node: RunningNode): Promise<void> {
   throw new FencepostError('DISK_FAILED', 'the first write to the log timed out');
 }
 
-/** `--tokens-above` raises the tokens of a new partition with its first effect. */
+/** `--tokens-above` raises the tokens of a partition with its first effect. */
 function isSettled({ ready, keyspace }: Partition): boolean {
   return ready && !keyspace.hasUncommitted;
 }

@@ -78,6 +78,8 @@ export interface PartitionOptions extends PolicyOptions {
   readonly graceMs: number;
   /** The highest token that may have been granted by log entries that a repair removed. */
   readonly lostToken: Token;
+  /** The operator's floor for new tokens (`--tokens-above`). */
+  readonly tokensAbove?: number | undefined;
   readonly listener?: PartitionListener | undefined;
 }
 
@@ -132,6 +134,7 @@ export class Partition {
    */
   #replayedIndex = Number.POSITIVE_INFINITY;
   #lostToken: Token;
+  readonly #tokensAbove: number;
   /** The last token ceiling that this leader has proposed. */
   #tokenCeiling = tokenOf(0);
   #keyspace: Keyspace;
@@ -181,6 +184,7 @@ export class Partition {
     this.#onMetaChange = isInternal ? listener?.onMetaChange : undefined;
     this.policies = new Policies(options);
     this.#lostToken = options.lostToken;
+    this.#tokensAbove = options.tokensAbove ?? 0;
     this.#appliedIndex = options.appliedIndex;
     this.#scriptsIndex = options.appliedIndex;
     this.#appliedTerm = options.appliedTerm;
@@ -706,8 +710,8 @@ export class Partition {
     // Leases expire only once `setTime` has given the horizon.
     this.#setKeyspaceTime(Number.POSITIVE_INFINITY);
     const { lastToken, committed } = this.#keyspace;
-    const lostToken = tokenOf(Math.max(this.#lostToken, committed.tokenCeiling));
-    if (lastToken < lostToken) this.#keyspace.raiseToken(lostToken);
+    const floor = tokenOf(Math.max(this.#lostToken, this.#tokensAbove, committed.tokenCeiling));
+    if (lastToken < floor) this.#keyspace.raiseToken(floor);
     this.#tokenCeiling = committed.tokenCeiling;
   }
 

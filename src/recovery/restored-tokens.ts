@@ -16,7 +16,7 @@ interface SavedTokens {
   /** Unix times. */
   readonly savedAtMs: number;
   readonly nowMs: number;
-  /** Whether the server runs with `--tokens-above now`. */
+  /** False if the server runs with `--tokens-above 0`. */
   readonly tokensFollowClock?: boolean | undefined;
 }
 
@@ -33,17 +33,18 @@ export function tokenAfterFork(saved: SavedTokens): number {
   const atCopy = Math.max(clockTokenAt(savedAtMs), tokensAbove);
   const sinceCopy = (nowMs - savedAtMs) * tokensPerMs;
   const startingAt = (token: number): number => Math.ceil(Math.max(atCopy, token) + sinceCopy);
-  const byClock = startingAt(0);
   const isClockSteady = saved.savedAtMs >= epochMs && saved.savedAtMs <= nowMs;
-  // A whole leap would turn the setting's protection off for 51 days. If tokens are ahead, as they
+  // A whole leap would turn the clock's protection off for 51 days. If tokens are ahead, as they
   // seem to a follower whose clock is slow, the time since the copy covers the later grants.
   if (saved.tokensFollowClock === true && isClockSteady) {
-    return lastToken <= clockTokenAt(nowMs) ? byClock : startingAt(lastToken);
+    const byNow = Math.ceil(clockTokenAt(nowMs));
+    return Math.max(lastToken, tokensAbove) <= byNow ? byNow : startingAt(lastToken);
   }
   // A leap covers later grants, whatever the clocks say. But tokens that an earlier leap has put on
   // the clock must not overtake it, or an older copy would repeat them.
   const isOnClock = lastToken >= tokenLeap && lastToken <= clockTokenAt(savedAtMs + clockSkewMsMax);
   if (!isOnClock) return startingAt(lastToken + tokenLeap);
+  const byClock = startingAt(0);
   // This clock may be behind the one that the last tokens came from.
   return lastToken <= byClock ? byClock : lastToken + clockSkewMsMax * tokensPerMs;
 }
@@ -63,11 +64,6 @@ export function firstRestoredToken(saved: SavedTokens): number {
     `this machine's clock shows ${now}, but the data was saved at ${then}. New tokens depend on ` +
       'the clock, so correct it, or pass --tokens-above with the largest token that was used',
   );
-}
-
-/** Returns the token above which a new server starts after `--tokens-above token`. */
-export function firstTokenAbove(token: number): number {
-  return Math.ceil(token / tokenLeap) * tokenLeap;
 }
 
 const clockSkewMsMax = 60_000;

@@ -32,7 +32,7 @@ export function nodeSettingsOf(config: Config): NodeSettings {
     memoryBytesMax: memoryLimitOf(config),
     fsyncMode: fsyncModeOf(config),
     tokensAbove: config.number('tokens-above'),
-    tokensFollowClock: config.text('tokens-above') === 'now',
+    tokensFollowClock: config.text('tokens-above') !== '0',
   };
 }
 
@@ -63,11 +63,10 @@ export function sharedSettingsOf(config: Config, log: Logger): SharedSettings {
   };
 }
 
-/** Ignores the order of lists, the spelling of a percentage, and the token of a first start. */
+/** Ignores the order of lists, and the spelling of a percentage. */
 function comparableText(config: Config, name: (typeof sharedSettingNames)[number]): string {
   if (name === 'max-ttl' || name === 'command-time-limit') return String(config.number(name));
   const text = config.text(name);
-  if (name === 'tokens-above') return text === 'now' ? text : '0';
   if (name === 'preferred-leaders') return [...new Set(text.split(/, ?/))].sort().join();
   if (name === 'lease-guard') return String(leaseGuardOf(text));
   return [...new Set(splitPatterns(text))].sort().join(' ');

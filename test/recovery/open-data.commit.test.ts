@@ -52,7 +52,6 @@ describe('a start', () => {
     [/requires --node-id/, { cluster: flags({ nodeId: 0 }) }],
     [/requires --peers/, { cluster: flags({ peers: none }) }],
     [/but not this one/, { cluster: flags({ nodeId: 3 }) }],
-    [/--tokens-above is for a single node/, { cluster: flags(), tokensAbove: 5 }],
   ])('that fails with %s creates no data', async (reason, options) => {
     const folder = temporaryFolder();
     await expect(open(folder, options)).rejects.toThrow(reason);

@@ -32,7 +32,7 @@ export async function restoreBackup(
     folder,
     partitionCount: config.number('partitions'),
     tokensAbove: config.number('tokens-above'),
-    tokensFollowClock: config.text('tokens-above') === 'now',
+    tokensFollowClock: config.text('tokens-above') !== '0',
     peers,
     nodeId: nodeId || 1,
     // Only the flag counts, because a file in the configuration may be older than the backup.

@@ -132,15 +132,6 @@ describe('`serve` prints one line and exits for', () => {
     expect(existsSync(unused)).toBe(false);
   });
 
-  test('a data folder whose tokens are not above --tokens-above', async () => {
-    const { dataFolder, port } = await start({ dataFolder: join(folder, 'tokens') });
-    expect(statSync(dataFolder).mode & 0o777).toBe(0o700);
-    await servers.pop()?.stop();
-    const args = ['serve', '--data', dataFolder, '--port', `${port}`, '--tokens-above', '5000000'];
-    const reason = 'the tokens of partition 1 are not above 5000000';
-    expect(await misuse(...args)).toContain(`the data folder already exists, but ${reason}`);
-  });
-
   test('an unknown host, without creating a data folder', async () => {
     const unused = join(folder, 'unused');
     const elsewhere = ['--host', 'no-such-host.invalid', '--port', '0', '--data', unused];
@@ -366,10 +357,11 @@ describe('the other subcommands', () => {
   });
 });
 
-test('the tokens of a new data folder start above --tokens-above', async () => {
-  const args = ['--tokens-above', '5000000'];
+test('a new data folder is private, and its tokens start just above --tokens-above', async () => {
+  const args = ['--tokens-above', '90000000000000'];
   const server = await start({ dataFolder: join(folder, 'tokens-above'), args });
-  expect(await askOnce(server, ['KLOCK', 'lock', 'me', '1000'], 30_000)).toBeGreaterThan(5_000_000);
+  expect(statSync(server.dataFolder).mode & 0o777).toBe(0o700);
+  expect(await askOnce(server, ['KLOCK', 'lock', 'me', '1000'], 30_000)).toBe(90_000_000_000_001);
 });
 
 test('each error in a configuration or ACL file has its own line, without a password', async () => {
