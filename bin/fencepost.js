@@ -31,7 +31,7 @@ import(program)
       if (!/fencepost\.js$/.test(failure.message)) throw failure;
       process.stderr.write(
         'fencepost: not built yet; run "npm install" in the package folder, ' +
-          'or install the archive fencepost-VERSION.tgz instead (docs/install.md)\n',
+          'or install the archive fencepost-VERSION.tgz instead (docs/operate/install.md)\n',
       );
       process.exit(1);
     },

@@ -94,7 +94,7 @@ unpack() {
   # --version doesn't load the native code of LevelDB.
   actual=$("$program/bin/fencepost" --version &&
     "$program/runtime/node" "$program/node_modules/level") ||
-    fail "the program doesn't run on this machine; see docs/install.md for what it needs"
+    fail "the program doesn't run on this machine; see docs/operate/install.md for what it needs"
   [ "$actual" = "$version" ] || fail "the archive contains version $actual; $(archive_advice)"
   node=$program/runtime/node
 }

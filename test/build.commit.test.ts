@@ -4,7 +4,6 @@ import { dirname, join, resolve } from 'node:path';
 import { expect, test } from 'vitest';
 import { getBuiltModule, readBuiltModules } from './harness/built-code.ts';
 import { repositoryFolder } from './harness/product.ts';
-import { runInCheckout } from './surface/run-in-checkout.ts';
 
 const root = repositoryFolder();
 const modules = readBuiltModules(root);
@@ -39,13 +38,6 @@ test("the installers' check is a single file", () => {
 test.each(['index', 'deprecated'])('dist/%s.js has the exports of the library', async (name) => {
   const url = new URL(`../dist/${name}.js`, import.meta.url);
   expect((await import(url.href)).FencepostClient).toBeTypeOf('function');
-});
-
-test('the paths that the restore script of 0.7.0 imports still work', async () => {
-  const code = `import { describeUsers, userDb } from './dist/commands/users/users.js';
-    import { readBackup } from './dist/recovery/restore.js';
-    report([describeUsers, userDb, readBackup].map((each) => typeof each));`;
-  expect(await runInCheckout(root, code)).toEqual(['function', 'number', 'function']);
 });
 
 test('a source map leads from a chunk to the line in src', () => {

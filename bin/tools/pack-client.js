@@ -52,7 +52,7 @@ function createManifest() {
  * @returns {string}
  */
 function createReadme() {
-  return `${read('docs/typescript.md')}\n${read('docs/reference/client.md')}`
+  return `${read('docs/use/typescript.md')}\n${read('docs/reference/client.md')}`
     .replace(/\n## The deprecated client\n.*/s, '')
     .replaceAll("from 'fencepost/client'", "from 'fencepost-client'")
     .replaceAll(/\[([^\]]+)\]\((?!#|https:)[^)]+\)/g, '$1');

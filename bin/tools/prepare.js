@@ -38,7 +38,8 @@ function npm(command) {
   if (status === 0) return;
   const archive = `fencepost-${env.npm_package_version}.tgz`;
   process.stderr.write(
-    `fencepost: the build failed; install the archive ${archive} instead (docs/install.md)\n`,
+    `fencepost: the build failed; install the archive ${archive} instead ` +
+      `(docs/operate/install.md)\n`,
   );
   process.exit(status ?? 1);
 }

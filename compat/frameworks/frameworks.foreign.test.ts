@@ -8,11 +8,11 @@ import { prepareEnvironment } from '../python/environment.ts';
 import { extractSection, type Section } from './page.ts';
 import { describeSection } from './page-suite.ts';
 
-/* Runs the code of docs/frameworks.md with the real frameworks. */
+/* Runs the code of docs/use/frameworks.md with the real frameworks. */
 
 const isSkipped = targetKind !== 'fencepost' || lacks('haproxy') || lacks('redis');
 if (isSkipped) {
-  reportSkipped('docs/frameworks.md');
+  reportSkipped('docs/use/frameworks.md');
 } else {
   describeLaravel(extractSection('Laravel'));
   describeSymfony(extractSection('Symfony'));

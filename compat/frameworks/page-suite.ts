@@ -10,8 +10,8 @@ import { type Process, startProcess } from '../suites/framework-suite.ts';
 import type { Section } from './page.ts';
 
 /*
- * Tests an application that a section of docs/frameworks.md configures. Its argument is a kind of
- * lock, and its environment has REDIS_URL and FENCEPOST_URL. Requests and replies are lines of
+ * Tests an application that a section of docs/use/frameworks.md configures. Its argument is a kind
+ * of lock, and its environment has REDIS_URL and FENCEPOST_URL. Requests and replies are lines of
  * JSON, as in ../suites/framework-suite.ts. An exception ends the application, and so fails the
  * test.
  *

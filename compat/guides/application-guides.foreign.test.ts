@@ -75,7 +75,9 @@ async function runPythonOnCluster(bin: string): Promise<number> {
   return Number(token);
 }
 
-/** Runs an example of docs/clients.md, whose client has the prefix `shop:`, on a local server. */
+/**
+ * Runs an example of docs/use/clients.md, whose client has the prefix `shop:`, on a local server.
+ */
 async function expectPrefixedLock(command: string): Promise<void> {
   const server = await startServer();
   onTestFinished(() => server.stop().then(() => undefined));
@@ -163,11 +165,11 @@ describe.skipIf(process.platform !== 'linux')('the guides', { timeout: 180_000 }
     const redis = await startServer({ kind: 'redis' });
     onTestFinished(() => redis.stop().then(() => undefined));
     await paste(`redis-cli -p ${redis.port} INCRBY token:app:monthly 41`);
-    const [clients = ''] = blocksOf('migrate.md', 'With a pause', 'js');
-    const [, , onlyFencepost = ''] = blocksOf('migrate.md', 'Without a pause', 'js');
+    const [clients = ''] = blocksOf('use/migrate.md', 'With a pause', 'js');
+    const [, , onlyFencepost = ''] = blocksOf('use/migrate.md', 'Without a pause', 'js');
     const job = `await withLock('app:monthly', (token) => console.log('token', token));`;
     save('job.mjs', `${clients}${onlyFencepost}${job} process.exit();`);
-    const steps = blocksOf('migrate.md', 'With a pause', 'sh')
+    const steps = blocksOf('use/migrate.md', 'With a pause', 'sh')
       .join('')
       .replace('cache.internal:6379', `127.0.0.1:${redis.port}`)
       .replace('fencepost history app:report', 'node job.mjs\nfencepost history app:monthly');
@@ -223,7 +225,7 @@ function describePrefixes(): void {
       import * as library from '${library}';
       const [port, keyPrefix] = [Number(process.argv[2]), 'shop:'];
       const redis = ${client};
-      ${blocksOf('clients.md', 'TypeScript', 'ts')[block]}
+      ${blocksOf('use/clients.md', 'TypeScript', 'ts')[block]}
       process.exit();`;
     save('program.mjs', program);
     await expectPrefixedLock('node program.mjs');
@@ -240,7 +242,7 @@ function describePrefixes(): void {
           var address = new HostAndPort("127.0.0.1", Integer.parseInt(args[0]));
           var locks = RedisClient.builder().hostAndPort(address)
               .keyPreProcessor(new PrefixedKeyArgumentPreProcessor("shop:")).build();
-          ${blocksOf('clients.md', 'Java', 'java')[0]}
+          ${blocksOf('use/clients.md', 'Java', 'java')[0]}
           locks.close();
         }
         static void writeReport(long token) {}

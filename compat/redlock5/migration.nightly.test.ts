@@ -8,9 +8,9 @@ import { runFencepost } from '../../test/harness/run-command.ts';
 import { type ServerProcess, startServer } from '../../test/harness/server-process.ts';
 
 /*
- * Runs the code of docs/migrate.md in rolling deployments, from three Redis servers to Fencepost.
- * In addition to the load, each version tries a lock while the next one holds it, and vice versa.
- * So the controls don't depend on timing.
+ * Runs the code of docs/use/migrate.md in rolling deployments, from three Redis servers to
+ * Fencepost. In addition to the load, each version tries a lock while the next one holds it, and
+ * vice versa. So the controls don't depend on timing.
  */
 
 type WithLock = (name: string, work: (token: number) => Promise<void>) => Promise<void>;
@@ -24,7 +24,7 @@ interface Version {
   readonly extendsList?: boolean;
 }
 
-const page = readFileSync(new URL('../../docs/migrate.md', import.meta.url), 'utf8');
+const page = readFileSync(new URL('../../docs/use/migrate.md', import.meta.url), 'utf8');
 const blocks = Array.from(page.matchAll(/^```js\n(.*?)^```$/gms), ([, code = '']) => ({ code }));
 const [clients = { code: '' }, before = clients, both = clients, after = clients] = blocks;
 
@@ -49,7 +49,7 @@ class Resources {
   }
 }
 
-describe.skipIf(lacks('redis'))('docs/migrate.md', () => {
+describe.skipIf(lacks('redis'))('docs/use/migrate.md', () => {
   let servers: readonly ServerProcess[] = [];
   let urls: readonly string[] = [];
   const connections: Redis[] = [];

@@ -194,7 +194,7 @@ groups:
         annotations:
           summary: a client used its ended lease after another got the lock, or took away the lock of another
           description: A client tried to release or extend an ended lease after another client had taken the lock, or it took away another's lock. The server can't see whether the first holder had stopped its work in time.
-          runbook: Run `fencepost doctor --since 1h` to see the clients, the lock and the times. If the clients' logs show that their work overlapped, check the data that the lock protects. See docs/doctor.md.
+          runbook: Run `fencepost doctor --since 1h` to see the clients, the lock and the times. If the clients' logs show that their work overlapped, check the data that the lock protects. See docs/use/doctor.md.
       - alert: FencepostSuspectedLockBug
         expr: sum by (job) (increase(fencepost_doctor_suspicions_total{job="fencepost"}[15m])) > 0
         labels:
@@ -202,7 +202,7 @@ groups:
         annotations:
           summary: a client may have outlasted its lease, or ended the lease of another
           description: The doctor suspects a late holder, a lock that was taken away, or clients that take one lock in different databases. A correct program can send the same commands.
-          runbook: Run `fencepost doctor --since 1h`, and read the findings that start with `Possible, not proven`. If their keys are locks, follow the remedy. See docs/doctor.md.
+          runbook: Run `fencepost doctor --since 1h`, and read the findings that start with `Possible, not proven`. If their keys are locks, follow the remedy. See docs/use/doctor.md.
       - alert: FencepostRedlockOnClientPort
         expr: sum by (job) (increase(fencepost_doctor_redlock_lists_total{job="fencepost"}[15m])) > 0
         labels:
@@ -218,7 +218,7 @@ groups:
         annotations:
           summary: a client of {{ $labels.instance }} called {{ $labels.command }}, which Fencepost lacks
           description: A client has called a Redis command that Fencepost doesn't support. The client library may swallow the error and silently fail to acquire or release its lock.
-          runbook: Find the client in the node's log, and look up the command in docs/migrate.md#missing-commands.
+          runbook: Find the client in the node's log, and look up the command in docs/use/migrate.md#missing-commands.
       - alert: FencepostRollbacks
         expr: increase(fencepost_rollbacks_total{job="fencepost"}[15m]) > 0
         labels:

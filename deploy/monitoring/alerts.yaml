@@ -320,7 +320,7 @@ groups:
           runbook: >-
             Run `fencepost doctor --since 1h` to see the clients, the lock and the times. If the
             clients' logs show that their work overlapped, check the data that the lock protects.
-            See docs/doctor.md.
+            See docs/use/doctor.md.
 
       - alert: FencepostSuspectedLockBug
         expr: sum by (job) (increase(fencepost_doctor_suspicions_total[15m])) > 0
@@ -333,7 +333,7 @@ groups:
             lock in different databases. A correct program can send the same commands.
           runbook: >-
             Run `fencepost doctor --since 1h`, and read the findings that start with `Possible, not
-            proven`. If their keys are locks, follow the remedy. See docs/doctor.md.
+            proven`. If their keys are locks, follow the remedy. See docs/use/doctor.md.
 
       - alert: FencepostRedlockOnClientPort
         expr: sum by (job) (increase(fencepost_doctor_redlock_lists_total[15m])) > 0
@@ -361,7 +361,7 @@ groups:
             A client has called a Redis command that Fencepost doesn't support. The client library
             may swallow the error and silently fail to acquire or release its lock.
           runbook: >-
-            Find the client in the node's log, and look up the command in docs/migrate.md#missing-commands.
+            Find the client in the node's log, and look up the command in docs/use/migrate.md#missing-commands.
 
       - alert: FencepostRollbacks
         expr: increase(fencepost_rollbacks_total[15m]) > 0

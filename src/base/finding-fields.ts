@@ -29,7 +29,7 @@ export const findingFields = {
   kind: {
     type: 'text',
     stored: 'required',
-    description: 'See docs/doctor.md',
+    description: 'See docs/use/doctor.md',
     example: 'late-holder',
   },
   pattern: { type: 'bytes', description: 'The keys, with * for their IDs', example: 'report:*' },

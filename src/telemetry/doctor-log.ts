@@ -74,6 +74,6 @@ export class DoctorLog {
       ...(suppressed > 0 && { suppressed }),
     };
     // The sentence contains names, whose line breaks the logger would keep.
-    this.#log.warn(fields, `${escapeInvisible(decodeText(sentence))} (docs/doctor.md)`);
+    this.#log.warn(fields, `${escapeInvisible(decodeText(sentence))} (docs/use/doctor.md)`);
   }
 }

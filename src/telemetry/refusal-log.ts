@@ -98,7 +98,8 @@ const REFUSED =
 const DENIED =
   "denied a command; check the user's ACL rules (docs/operate/monitor.md#denied-commands)";
 
-const MISSING = 'refused a Redis command that Fencepost lacks (docs/migrate.md#missing-commands)';
+const MISSING =
+  'refused a Redis command that Fencepost lacks (docs/use/migrate.md#missing-commands)';
 
 /** Returns the first key of the command, or else of its script or transaction. */
 function findKey({ commands, args, script = [], queue = [] }: FailedCall): ByteString | undefined {

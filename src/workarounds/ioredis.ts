@@ -1,6 +1,7 @@
 /*
  * Versions: ioredis as a Sentinel client. No fixed version is known; the tests use 6.2.0.
- * Shown by: compat/discovery/discovery.foreign.test.ts, test/system/sentinel.nightly.test.ts
+ * Shown by: compat/discovery/discovery.foreign.test.ts,
+ *   test/system/clients/sentinel.nightly.test.ts
  * Tested in: test/server/discovery.test.ts
  */
 

@@ -64,12 +64,12 @@ export async function writePages(files: readonly string[]): Promise<void> {
   }
   if (saved.targets === undefined) return;
   const chart = drawChart(barsOf(saved.targets));
-  await writeFile(join(repositoryFolder(), 'docs', 'benchmark.svg'), chart);
+  await writeFile(join(repositoryFolder(), 'docs/reference/benchmark.svg'), chart);
 }
 
 export const pages = [
   'README.md',
-  'docs/benchmark.md',
+  'docs/reference/benchmark.md',
   'docs/operate/sizing.md',
   'test/bench/README.md',
 ];

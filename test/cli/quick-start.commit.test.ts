@@ -41,7 +41,7 @@ function withoutTimes(output: string): string {
 
 test.skipIf(redisCliIsMissing).concurrent.each([
   ['README.md', 4],
-  ['docs/start.md', 15],
+  ['docs/use/start.md', 15],
 ])('the commands in %s print the output that the page shows', async (path, stepCountMin) => {
   const page = readFileSync(join(root, path), 'utf8');
   const steps = stepsOf(page);
@@ -75,8 +75,8 @@ test.skipIf(redisCliIsMissing).concurrent.each([
   }
 });
 
-test('the shell example in docs/clients.md works', async () => {
-  const page = readFileSync(join(root, 'docs/clients.md'), 'utf8');
+test('the shell example in docs/use/clients.md works', async () => {
+  const page = readFileSync(join(root, 'docs/use/clients.md'), 'utf8');
   const [, script = ''] = /```sh\n(fencepost run .*?)```/s.exec(page) ?? [];
   const folder = mkdtempSync(join(tmpdir(), 'fencepost-clients-'));
   const server = await startServer();

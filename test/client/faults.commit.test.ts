@@ -1,10 +1,10 @@
 import { describe, expect, onTestFinished, test, vi } from 'vitest';
 import type { AcquireOptions } from '../../src/client/client.ts';
 import type { Lock } from '../../src/client/lock.ts';
-import type { Application } from '../sim/client/application.ts';
-import { Scene } from '../sim/client/scene.ts';
-import { SimConnection } from '../sim/client/sim-connection.ts';
 import type { Knobs } from '../sim/profile.ts';
+import type { Application } from '../sim/real-client/application.ts';
+import { Scene } from '../sim/real-client/scene.ts';
+import { SimConnection } from '../sim/real-client/sim-connection.ts';
 
 /*
  * The real client on a simulated cluster, in virtual time. The simulator's checkers run too, so a

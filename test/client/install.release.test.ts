@@ -8,7 +8,9 @@ import { repositoryFolder } from '../harness/product.ts';
 import { RunningProcess } from '../harness/running-process.ts';
 import { startServer } from '../harness/server-process.ts';
 
-/** Installs the package in the ways that docs/install.md lists. npm is the one on the path. */
+/**
+ * Installs the package in the ways that docs/operate/install.md lists. npm is the one on the path.
+ */
 vi.setConfig({ testTimeout: 600_000, hookTimeout: 600_000 });
 
 const root = repositoryFolder();
@@ -126,7 +128,8 @@ describe.each(Object.entries(sources))('from %s', (_, source) => {
     const project = createProject();
     const install = `npm install -g --prefix '${project}/global' ${source()}`;
     await shell(project, install);
-    // npm 10 fails to replace it before any script of the package runs, see docs/install.md.
+    // npm 10 fails to replace it before any script of the package runs, see
+    // docs/operate/install.md.
     if (source().includes('git+file:') && /^10\./m.test(await shell(project, 'npm --version'))) {
       await shell(project, `npm uninstall -g --prefix '${project}/global' fencepost`);
     }

@@ -54,7 +54,7 @@ afterAll(async () => {
 /** Returns the examples for `FencepostClient`, with the address of the server. */
 function examplesFor(
   language: 'ts' | 'js',
-  page = readFileSync(join(root, 'docs/typescript.md'), 'utf8'),
+  page = readFileSync(join(root, 'docs/use/typescript.md'), 'utf8'),
 ): readonly string[] {
   const blocks = page.matchAll(new RegExp(`\`\`\`${language}\n(.*?)\`\`\``, 'gs'));
   return Array.from(blocks, ([, code = '']) => code.replace('10.0.0.1:7379', address()));

@@ -31,7 +31,7 @@ describe('the oldest supported Node.js', () => {
 
   test('is the same in the source, in engines and in the installation guide', () => {
     expect(JSON.parse(read('package.json')).engines).toEqual({ node: `>=20.${minor}` });
-    expect(read('docs/install.md')).toContain(`version 20.${minor} and newer`);
+    expect(read('docs/operate/install.md')).toContain(`version 20.${minor} and newer`);
   });
 
   test('negative control: a newer function raises it', () => {

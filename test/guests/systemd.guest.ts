@@ -30,7 +30,7 @@ test('the workstation has the command, and reaches three machines', async () => 
     done`);
   await buildArchive(workstation);
   await onWorkstation(
-    blocksOf(2, '../install')
+    blocksOf(2, 'install')
       .join('')
       .replaceAll('sudo ', '')
       .replaceAll(/ \/(opt|usr\/local)/g, ` ${workstation}`),

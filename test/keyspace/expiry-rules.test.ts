@@ -3,7 +3,7 @@ import { ownerWithMinimumHold } from '../../src/base/minimum-hold.ts';
 import { ExpiryRules } from '../../src/keyspace/expiry-rules.ts';
 import { holdersOf } from '../../src/keyspace/holders.ts';
 import { OnePartition, type OnePartitionOptions } from '../commands/one-partition.ts';
-import { releaseScript } from '../sim/operation.ts';
+import { releaseScript } from '../sim/clients/operation.ts';
 
 test.each([
   ['auto', 1_000, 10, 10],

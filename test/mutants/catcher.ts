@@ -57,12 +57,12 @@ async function openRouting(): Promise<RunSeed> {
 }
 
 async function openDivergence(): Promise<RunSeed> {
-  const { runDivergence } = await import('../sim/divergence.ts');
+  const { runDivergence } = await import('../sim/scenarios/divergence.ts');
   return catcherOf(runDivergence);
 }
 
 async function openSuccession(): Promise<RunSeed> {
-  const { runSuccession } = await import('../sim/succession.ts');
+  const { runSuccession } = await import('../sim/scenarios/succession.ts');
   return catcherOf(runSuccession);
 }
 

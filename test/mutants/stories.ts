@@ -3,7 +3,7 @@ import { FreezingCluster } from '../harness/freezing-cluster.ts';
 import { type Answer, type Client, plainReply } from '../harness/small-client.ts';
 import { SmallCluster } from '../harness/small-cluster.ts';
 import { stateOf, take, talk, waitFor } from '../routing/wire.ts';
-import { clientStories } from '../sim/client/stories.ts';
+import { clientStories } from '../sim/real-client/stories.ts';
 
 /**
  * Races that the simulator's seeds reach too rarely to catch a mutant within minutes. Each story

@@ -1,5 +1,5 @@
 import { expect, test, vi } from 'vitest';
-import { QuietCluster } from '../sim/quiet-cluster.ts';
+import { QuietCluster } from '../sim/scenarios/quiet-cluster.ts';
 
 test('a follower catches up soon after its answers to a snapshot were lost', async () => {
   const knobs = { checkpointRowCount: 1 };

@@ -4,7 +4,7 @@ import { expect, test } from 'vitest';
 import { repositoryFolder } from '../harness/product.ts';
 
 test('the coverage report counts workers and killed servers', { timeout: 600_000 }, async () => {
-  const args = ['bin/tools/coverage.js', 'raft/election.test', 'system/empty-node.commit.test'];
+  const args = ['bin/tools/coverage.js', 'raft/election.test', 'recovery/empty-node.commit.test'];
   const { stdout } = await promisify(execFile)(process.execPath, args, { cwd: repositoryFolder() });
   const missedShareOf = (file: string): number => {
     const line = new RegExp(`^src/${file} \\((\\d+) of (\\d+)\\): \\d`, 'm').exec(stdout);

@@ -41,8 +41,8 @@ test("the workflows that run the budget pin Node.js, in the Dockerfile's major v
 });
 
 test('the stage timing finds the tests that bound real durations', () => {
-  expect(findTimedTests()).toContain('test/system/failover.commit.test.ts');
-  expect(findTimedTests()).toContain('test/system/upgrade.nightly.test.ts');
+  expect(findTimedTests()).toContain('test/system/faults/failover.commit.test.ts');
+  expect(findTimedTests()).toContain('test/system/upgrades/upgrade.nightly.test.ts');
   expect(findTimedTests()).not.toContain('test/release/release.nightly.test.ts');
 });
 

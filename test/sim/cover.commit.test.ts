@@ -3,7 +3,7 @@ import { Prng } from '../harness/prng.ts';
 import { Cover } from './cover.ts';
 import { drawProfile, faultKinds } from './profile.ts';
 import type { RunCounts } from './run.ts';
-import { sicknessKinds } from './sick-parts.ts';
+import { sicknessKinds } from './scenarios/sick-parts.ts';
 
 const options = { nodeCount: undefined };
 const profileOf = (seed: number) => drawProfile(new Prng(seed), options);

@@ -7,7 +7,7 @@ import {
   type ProfileOptions,
 } from './profile.ts';
 import type { RunCounts, RunResult } from './run.ts';
-import { sicknessKinds } from './sick-parts.ts';
+import { sicknessKinds } from './scenarios/sick-parts.ts';
 
 /*
  * `npm run sim -- --cover` runs a few seeds in which every feature occurs. A feature is a

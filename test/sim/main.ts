@@ -1,10 +1,10 @@
 import { runProgram } from '../harness/program.ts';
 import { Cover } from './cover.ts';
-import { measureLatency } from './latency.ts';
 import { commandOf, parseOptions, profileOptionsOf, type SimOptions, usage } from './options.ts';
 import { runSeeds, type Schedule } from './pool.ts';
 import { describeRun, reportFailure } from './report.ts';
 import type { RunResult } from './run.ts';
+import { measureLatency } from './scenarios/latency.ts';
 import { Totals } from './totals.ts';
 
 /*

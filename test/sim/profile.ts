@@ -2,8 +2,8 @@ import { limits } from '../../src/base/limits.ts';
 import { timing } from '../../src/base/timing.ts';
 import type { ConnectionLimits } from '../../src/connection/services.ts';
 import type { Prng } from '../harness/prng.ts';
-import { type ClientFaultKind, clientFaultKinds } from './client/client-faults.ts';
-import type { Workload } from './client/jobs.ts';
+import { type ClientFaultKind, clientFaultKinds } from './real-client/client-faults.ts';
+import type { Workload } from './real-client/jobs.ts';
 
 /** The kinds of faults. Each run draws a subset (swarm testing, Groce et al. 2012). */
 export const faultKinds = [

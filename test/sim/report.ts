@@ -1,6 +1,6 @@
 import { commandOf, profileOptionsOf, type SimOptions } from './options.ts';
 import { type RunResult, runSeed } from './run.ts';
-import { type OnTrace, wordsOf } from './state-trace.ts';
+import { type OnTrace, wordsOf } from './world/state-trace.ts';
 
 /** The maximum number of trace lines in a failure report. */
 const tracedLines = 400;

@@ -4,7 +4,7 @@ import type { TransportOptions } from '../../src/transport/types.ts';
 import { seedOf } from '../seed.ts';
 import { parseOptions } from './options.ts';
 import { gapsOf, type RunCounts, runSeed } from './run.ts';
-import { hostOf } from './sim-transport.ts';
+import { hostOf } from './world/sim-transport.ts';
 
 /** Short runs with fixed seeds. For long ones, use `npm run sim`. */
 const seed = seedOf(8);

@@ -1,12 +1,12 @@
 import { forgetCompiledScripts } from '../../src/commands/scripting/script-sources.ts';
-import { replaceRuntime } from './client/app-process.ts';
-import type { ApplicationCounts } from './client/applications.ts';
-import type { Invariant } from './invariants.ts';
-import { probe } from './liveness.ts';
+import type { Invariant } from './checkers/invariants.ts';
+import { probe } from './checkers/liveness.ts';
+import { couldFail, testedInvariants, Violation } from './checkers/violation.ts';
 import type { Profile } from './profile.ts';
-import { forgetTransports, replaceTransport } from './sim-transport.ts';
-import { couldFail, testedInvariants, Violation } from './violation.ts';
-import { World, type WorldOptions } from './world.ts';
+import { replaceRuntime } from './real-client/app-process.ts';
+import type { ApplicationCounts } from './real-client/applications.ts';
+import { forgetTransports, replaceTransport } from './world/sim-transport.ts';
+import { World, type WorldOptions } from './world/world.ts';
 
 /** The events of a run. */
 export interface RunCounts extends Partial<ApplicationCounts> {

@@ -1,9 +1,9 @@
 import { expect, test } from 'vitest';
-import { generalInvariants, type Invariant, partialInvariants } from './invariants.ts';
+import { generalInvariants, type Invariant, partialInvariants } from './checkers/invariants.ts';
+import { couldFail } from './checkers/violation.ts';
 import { parseOptions } from './options.ts';
 import { type RunCounts, runSeed } from './run.ts';
 import { Totals } from './totals.ts';
-import { couldFail } from './violation.ts';
 
 /** Returns the totals of a search whose seeds have tested these invariants. */
 function search(flags: readonly string[], ...seeds: readonly (readonly Invariant[])[]): Totals {

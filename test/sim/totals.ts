@@ -3,7 +3,7 @@ import {
   generalInvariants,
   type Invariant,
   partialInvariants,
-} from './invariants.ts';
+} from './checkers/invariants.ts';
 import type { SimOptions } from './options.ts';
 import type { RunCounts, RunResult } from './run.ts';
 

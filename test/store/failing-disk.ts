@@ -1,9 +1,9 @@
 import { nodeTimers } from '../../src/store/platform.ts';
 import type { StoreOptions } from '../../src/store/types.ts';
 import type { Prng } from '../harness/prng.ts';
-import { systemError } from '../sim/process-disk.ts';
-import { type Content, type DiskUser, SimDisk, type Unsynced } from '../sim/sim-disk.ts';
-import { SimState } from '../sim/sim-state.ts';
+import { systemError } from '../sim/world/process-disk.ts';
+import { type Content, type DiskUser, SimDisk, type Unsynced } from '../sim/world/sim-disk.ts';
+import { SimState } from '../sim/world/sim-state.ts';
 
 /** The options that put a store on the disk. */
 export type Platform = Required<Pick<StoreOptions, 'folder' | 'disk' | 'openState' | 'timers'>>;

@@ -33,7 +33,7 @@ if (process.env.DATA_FOLDER_WRITE === '1') {
   });
 }
 
-// test/system/release-data.nightly.test.ts opens the folders of clusters.
+// test/system/upgrades/release-data.nightly.test.ts opens the folders of clusters.
 describe.for(samples.filter(({ nodeCount }) => nodeCount === 1))(
   'the folder of $release after $signal',
   (sample) => {

@@ -38,7 +38,7 @@ test('a kind, client and key pattern has one line per interval, with a count', (
   report('report:4');
   expect(keys()).toEqual(['report:0', 'mail:1', 'report:2', 'report:3', 'report:4']);
   expect(lines.at(-1)).toBe(
-    'warn  report:4: late. (docs/doctor.md) kind="late-holder" client="10.0.0.7" ' +
+    'warn  report:4: late. (docs/use/doctor.md) kind="late-holder" client="10.0.0.7" ' +
       'user="default" name="billing" db=0 key="report:4" suppressed=999\n',
   );
 });
@@ -61,7 +61,7 @@ test('a withheld change has one line, with or without a finding', () => {
     log.write({ finding: undefined, blocked: { db: 0, key, client } });
   }
   expect(keys()).toEqual(['report', 'mail:1']);
-  expect(lines[1]).toMatch(/the guard withheld .*docs\/doctor\.md/);
+  expect(lines[1]).toMatch(/the guard withheld .*docs\/use\/doctor\.md/);
 });
 
 test('each problem of a Redlock library is logged once an hour', () => {

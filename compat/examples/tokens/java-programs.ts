@@ -21,11 +21,11 @@ const springMembers = `
 
   ${exampleWith('use/tokens.md', 'long readToken(')}`;
 
-/** Returns the expression with which docs/frameworks.md creates a bean. */
+/** Returns the expression with which docs/use/frameworks.md creates a bean. */
 function beanOf(type: string): string {
-  const beans = exampleWith('frameworks.md', 'class LockConfig');
+  const beans = exampleWith('use/frameworks.md', 'class LockConfig');
   const [, expression] = new RegExp(`return (new ${type}\\b.*);`).exec(beans) ?? [];
-  if (expression === undefined) throw new Error(`docs/frameworks.md creates no ${type}`);
+  if (expression === undefined) throw new Error(`docs/use/frameworks.md creates no ${type}`);
   return expression;
 }
 
@@ -82,7 +82,7 @@ export const jedis = javaProgram(
   final RedisClient locks = RedisClient.builder().hostAndPort(address).build();
 
   void job() {
-    ${exampleWith('clients.md', 'new Jedis(')}
+    ${exampleWith('use/clients.md', 'new Jedis(')}
   }`,
 );
 

@@ -115,7 +115,7 @@ function formatReport(report: Report, output: Output): string {
     [unsafe, needsCluster, lasting, otherUses, caveats].every(({ length }) => length === 0);
   const verdict = output.paint(isClear ? 'green' : 'yellow', verdictOf(report));
   const advice =
-    'Changing only the address in a rolling deployment is unsafe: see docs/migrate.md.';
+    'Changing only the address in a rolling deployment is unsafe: see docs/use/migrate.md.';
   return [
     ...tables,
     ...otherUses.map(describeOtherUse),

@@ -84,7 +84,7 @@ function verdictOf(groups: readonly FindingGroup[]): string {
     seriousCount === 0
       ? 'none serious'
       : `${seriousCount} serious: a late holder had a successor, or a lock was taken away`;
-  return `${plural(groups.length, 'group')} of findings, ${verdict}. See docs/doctor.md.`;
+  return `${plural(groups.length, 'group')} of findings, ${verdict}. See docs/use/doctor.md.`;
 }
 
 function formatGroup(group: FindingGroup, nowMs: number): string {

@@ -25,7 +25,7 @@ import { temporaryFolder } from '../../store/temporary-folder.ts';
 
 /*
  * The decisions of `cluster apply` and of a restore, for given replies of the nodes. The tests in
- * `test/system/production*` run both on real nodes.
+ * `test/system/guides/production*` run both on real nodes.
  */
 
 vi.mock('../../../src/cli/setup/survey.ts');

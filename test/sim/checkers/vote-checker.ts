@@ -1,0 +1,138 @@
+import type { AppliedEffect } from '../../../src/keyspace/effect.ts';
+import { nodeOfGrant } from '../../../src/keyspace/grant.ts';
+import type { Lease } from '../../../src/keyspace/lease.ts';
+import { recordNameOf } from '../../../src/policies/redlock/vote-record.ts';
+import { stringsOf } from '../clients/collection-request.ts';
+import type { LeaseBook } from './lease-book.ts';
+import type { Span } from './reply-checker.ts';
+import { check } from './violation.ts';
+
+/** A lock whose owner is the member of a sorted set. */
+export const setKey = 'redlock:set';
+
+/** The keys with unique owners. Clients that use `KLOCK` compete for the first one. */
+export const redlockKeys = ['redlock:0', 'redlock:1', setKey] as const;
+
+export interface Claim {
+  readonly key: string;
+  readonly owner: string;
+}
+
+/**
+ * Checks what clients with unique owners are told (docs/design/votes.md) against the committed log.
+ * It knows nothing about the rule, except whether it was in force when an owner got its lease.
+ */
+export class VoteChecker {
+  readonly #book: LeaseBook;
+  readonly #nowMicros: () => number;
+  /** For each key, the last client that was told that it holds the lock. */
+  readonly #holders = new Map<string, { readonly owner: string; readonly untilMicros: number }>();
+  /** Owners that got a lease without votes, because a member was too old. */
+  readonly #uncounted = new Set<string>();
+  /** For each key, when a lease last expired. */
+  readonly #expiredAtMicros = new Map<string, number>();
+  quorumCount = 0;
+
+  constructor(book: LeaseBook, nowMicros: () => number) {
+    this.#book = book;
+    this.#nowMicros = nowMicros;
+  }
+
+  committed(effects: readonly AppliedEffect[]): void {
+    for (const effect of effects) {
+      if (effect.kind === 'delete' || effect.kind === 'expire') {
+        if (effect.kind === 'expire') this.#expiredAtMicros.set(effect.key, this.#nowMicros());
+        const holder = this.#holders.get(effect.key);
+        if (holder === undefined) continue;
+        const isTrusted = holder.untilMicros > this.#nowMicros();
+        check(!isTrusted, 'a quorum keeps its lease', () => `${effect.kind} of ${holder.owner}`);
+      } else if (
+        effect.kind === 'put' &&
+        effect.minted &&
+        redlockKeys.some((key) => key === effect.lease.key)
+      ) {
+        const { key } = effect.lease;
+        const owner = ownerOf(effect.lease);
+        const name = recordNameOf({ key, owner });
+        const hasVotes = effects.some((each) => each.kind === 'put' && each.lease.key === name);
+        if (!hasVotes && nodeOfGrant(effect.lease) === 0) this.#uncounted.add(owner);
+      }
+    }
+  }
+
+  /** Returns false if a quorum means nothing, because a lease of the owner had no votes. */
+  mayTrust({ owner }: Claim): boolean {
+    return !this.#uncounted.has(owner);
+  }
+
+  /** Records that a client relies on its lock from now on. */
+  holds({ key, owner }: Claim, untilMicros: number): void {
+    check(this.#ownerOf(key) === owner, 'a quorum keeps its lease', () => {
+      return `${owner} has a quorum for ${key}, but the owner is ${this.#ownerOf(key)}`;
+    });
+    this.#holders.set(key, { owner, untilMicros });
+  }
+
+  shortens({ key, owner }: Claim, untilMicros: number): void {
+    if (this.#holders.get(key)?.owner === owner) this.#holders.set(key, { owner, untilMicros });
+  }
+
+  /** Records that a client no longer relies on its lock. */
+  leaves({ key, owner }: Claim): void {
+    if (this.#holders.get(key)?.owner === owner) this.#holders.delete(key);
+  }
+
+  /** Checks the refusal of an owner's first request through a node. */
+  refused({ key, owner }: Claim, span: Span): void {
+    if (this.#uncounted.has(owner)) return;
+    const hasRival = this.#leasesIn(key, span).some((lease) => ownerOf(lease) !== owner);
+    check(hasRival, 'only a rival refuses a first vote', () => owner);
+  }
+
+  /** Checks two grants through one node, without a release between them. */
+  grantedTwice({ key, owner }: Claim, span: Span): void {
+    const own = this.#leasesIn(key, span).filter(({ value }) => value === owner);
+    const tokens = new Set(own.map(({ token }) => token));
+    check(tokens.size > 1, 'a node grants a lease only once', () => owner);
+  }
+
+  /** Returns whether a request certainly ran after the end of the lease with this token. */
+  ranAfter(key: string, token: number | undefined, span: Span): boolean {
+    return this.#leasesIn(key, span).every((lease) => lease.token !== token);
+  }
+
+  findToken(key: string): number | undefined {
+    return this.#findLease(key)?.token;
+  }
+
+  /** Checks the reply to a holder's release. A late acquisition may have expired meanwhile. */
+  released({ key, owner }: Claim, isConfirmed: boolean, sentAtMicros: number): void {
+    const hasExpired = (this.#expiredAtMicros.get(key) ?? 0) >= sentAtMicros;
+    if (hasExpired || this.#uncounted.has(owner)) return;
+    check(isConfirmed, 'the release of a holder succeeds', () => owner);
+  }
+
+  /** Checks that the lease has ended, after the client has released all that it needs to. */
+  isFree({ key, owner }: Claim): void {
+    check(this.#ownerOf(key) !== owner, 'a released lock is free', () => owner);
+  }
+
+  #ownerOf(key: string): string | undefined {
+    const lease = this.#findLease(key);
+    return lease && ownerOf(lease);
+  }
+
+  #findLease(key: string): Lease | undefined {
+    const nowMicros = this.#nowMicros();
+    return this.#book.versionsBetween(key, nowMicros, nowMicros).at(-1)?.lease;
+  }
+
+  #leasesIn(key: string, { readAtMicros, answeredAtMicros }: Span): readonly Lease[] {
+    const versions = this.#book.versionsBetween(key, readAtMicros, answeredAtMicros);
+    return versions.flatMap(({ lease }) => lease ?? []);
+  }
+}
+
+function ownerOf(lease: Lease): string {
+  return stringsOf(lease)[0] ?? '';
+}

@@ -1,0 +1,269 @@
+import type { Handover } from '../../../src/client/terms.ts';
+import type { AppliedEffect } from '../../../src/keyspace/effect.ts';
+import type { Reply } from '../../../src/resp/reply.ts';
+import { Prng } from '../../harness/prng.ts';
+import type { Place } from '../checkers/finding-checker.ts';
+import { findNote } from '../checkers/guard-checker.ts';
+import { check } from '../checkers/violation.ts';
+import type { ClientPort } from '../clients/sim-client.ts';
+import { hostOf } from '../world/sim-transport.ts';
+import type { World } from '../world/world.ts';
+import { AppProcess } from './app-process.ts';
+import { Application } from './application.ts';
+import { BlameChecker } from './blame-checker.ts';
+import { ClientFaults } from './client-faults.ts';
+import { HoldChecker } from './hold-checker.ts';
+import { drawWorkload, type Workload } from './jobs.ts';
+import { SimConnection } from './sim-connection.ts';
+import { WaitChecker } from './wait-checker.ts';
+
+export interface ApplicationsOptions {
+  readonly prng: Prng;
+  readonly port: ClientPort;
+  readonly trace: (line: string, isRoutine?: boolean) => void;
+}
+
+export interface ApplicationCounts {
+  /** The locks that callers got, and those among them after a wait in the queue. */
+  readonly callerLocks: number;
+  readonly callersServed: number;
+  readonly callerTimeouts: number;
+  readonly callerLosses: number;
+  readonly callerHandovers: number;
+  /** The holders that the doctor has blamed rightly, and for a delay in the network. */
+  readonly callersBlamed: number;
+  readonly callersBlamedForNetwork: number;
+  readonly callersBlamedUnaware: number;
+  /** The locks without a holder at the end, by their excuse. */
+  readonly leftByClosed: number;
+  readonly leftByChosen: number;
+  readonly leftInMinimumHold: number;
+  readonly leftInTransit: number;
+}
+
+/** The longest wait, its work, and its release. */
+const callsEndMs = 45_000;
+
+/** The time that a client gets for its releases in the background. */
+const backlogMs = 7_000;
+
+const stepMs = 250;
+
+/** `npm run sim -- --client`: applications with the real client, their faults and their checks. */
+export class Applications {
+  /** Includes those that have closed their client. */
+  readonly all: Application[] = [];
+  readonly holds: HoldChecker;
+  readonly waits: WaitChecker;
+  readonly blame: BlameChecker;
+  readonly faults: ClientFaults;
+  readonly #world: World;
+  readonly #options: ApplicationsOptions;
+  readonly #workload: Workload;
+  #connectionCount = 0;
+  /**
+   * By partition: when the fastest clock would have had to start at log time 0. Each entry gives a
+   * bound. The last one needn't be the best, because its turn may have begun before a pause.
+   */
+  readonly #originsMicros = new Map<number, number>();
+  /** The application of the last event, until it has been checked. */
+  #active: Application | undefined;
+
+  constructor(world: World, options: ApplicationsOptions) {
+    const { scheduler, book, health } = world;
+    this.#world = world;
+    this.#options = options;
+    this.#workload = { ...drawWorkload(options.prng), ...world.profile.workload };
+    this.faults = new ClientFaults(world, this, options);
+    this.waits = new WaitChecker({
+      scheduler,
+      book,
+      describeCluster: () =>
+        health.leaders &&
+        `${health.leaders} ${health.linkChangedAtMicros} ${health.handoverAtMicros}`,
+      wasFlawlessSince: (name, sinceMicros) =>
+        health.wasFlawlessSince(sinceMicros) && this.faults.hasSparedSince(name, sinceMicros),
+    });
+    const blame = new BlameChecker({
+      scheduler,
+      wasFlawlessSince: (sinceMicros) => health.wasFlawlessSince(sinceMicros),
+      wasSparedSince: (owner, sinceMicros) =>
+        this.faults.hasSparedSince(owner.split(':')[0] ?? '', sinceMicros),
+    });
+    this.blame = blame;
+    this.holds = new HoldChecker(scheduler, {
+      granted: (key, owner) => {
+        this.waits.granted(key, owner);
+        blame.granted(key, owner);
+      },
+      ended: (...args) => blame.ended(...args),
+      acquired: (hold) => {
+        const { owner, token } = hold.lock;
+        options.trace(`${owner} has ${hold.names.join(' ')} with token ${token}`, true);
+        blame.acquired(hold);
+      },
+      ending: (hold) => blame.ending(hold),
+      released: (hold) => blame.released(hold),
+    });
+  }
+
+  get counts(): ApplicationCounts {
+    const { holds, waits, blame } = this;
+    return {
+      callerLocks: holds.acquiredCount,
+      callersServed: waits.servedCount,
+      callerTimeouts: waits.timeoutCount,
+      callerLosses: holds.lostCount,
+      callerHandovers: holds.handedOverCount,
+      callersBlamed: blame.blamedCount,
+      callersBlamedForNetwork: blame.delayedCount,
+      callersBlamedUnaware: blame.unawareCount,
+      leftByClosed: holds.leftCounts.get('closed') ?? 0,
+      leftByChosen: holds.leftCounts.get('chosen') ?? 0,
+      leftInMinimumHold: holds.leftCounts.get('minimum-hold') ?? 0,
+      leftInTransit: holds.leftCounts.get('in-transit') ?? 0,
+    };
+  }
+
+  /** Each caller has few requests at a time, but their copies can pile up during a fault. */
+  get requestCountMax(): number {
+    return 20 * this.all.length * Math.max(1, this.#workload.batchCountMax);
+  }
+
+  start(): void {
+    for (let at = 0; at < this.#world.profile.applicationCount; at += 1) this.add().start();
+    this.faults.start();
+  }
+
+  /** @param nodeIds the nodes that its client knows at first */
+  add(nodeIds?: readonly number[]): Application {
+    const { prng, trace } = this.#options;
+    const { scheduler, profile } = this.#world;
+    const id = this.all.length + 1;
+    const process: AppProcess = new AppProcess({
+      scheduler,
+      prng: new Prng(prng.u32()),
+      hasMockedTimers: prng.oneIn(4),
+      connect: (address) => this.#connect(application, id, address),
+      onEvent: () => {
+        this.#world.drainDue = true;
+        this.#active = application;
+      },
+    });
+    const addresses = Array.from({ length: profile.nodeCount }, (_, at) => addressOf(at + 1));
+    const application: Application = new Application({
+      name: `app-${id}`,
+      process,
+      addresses: nodeIds?.map(addressOf) ?? (prng.oneIn(4) ? [prng.pick(addresses)] : addresses),
+      workload: this.#workload,
+      holds: this.holds,
+      waits: this.waits,
+      post: (handover) => this.#post(handover),
+      trace: (line) => trace(line, true),
+    });
+    this.all.push(application);
+    return application;
+  }
+
+  /** Checks the application of the last event, whose microtasks have run. */
+  observe(): void {
+    const application = this.#active;
+    this.#active = undefined;
+    const [call] = application?.calls ?? [];
+    if (application === undefined || call === undefined) return;
+    check(application.process.handles.size > 0, 'a call keeps its process alive', () => {
+      return `${call.name} of ${application.name}`;
+    });
+  }
+
+  committed(partition: number, effects: readonly AppliedEffect[], place: Place): void {
+    const microsOf = (logMs: number): number => (1_000 * logMs) / this.#world.book.rateMax;
+    const originOf = (): number => this.#originsMicros.get(partition) ?? Number.NEGATIVE_INFINITY;
+    const originMicros = place.appendedAtMicros - microsOf(place.entry.timeMs);
+    this.#originsMicros.set(partition, Math.max(originMicros, originOf()));
+    this.holds.committed(effects, (ms) => originOf() + microsOf(ms));
+    for (const note of effects.map(findNote)) if (note !== undefined) this.blame.noted(note);
+  }
+
+  /** Returns whether a healthy cluster may give this error to a client. */
+  isRefusal(args: readonly string[], reply: Reply): boolean {
+    if (reply.kind !== 'error') return false;
+    if (reply.text.startsWith('ERR too many')) this.waits.refused(args);
+    return args[0] === 'CLUSTER' || /^ERR too many|max-ttl/.test(reply.text);
+  }
+
+  /** Ends the applications on a healthy cluster, and checks what they leave behind. */
+  async finish(advance: (ms: number) => Promise<void>): Promise<void> {
+    const waitUntil = async (isDone: () => boolean, ms: number): Promise<void> => {
+      for (let passedMs = 0; passedMs < ms && !isDone(); passedMs += stepMs) await advance(stepMs);
+    };
+    for (const application of this.all) application.stop();
+    await waitUntil(() => this.all.every(({ taskCount }) => taskCount === 0), callsEndMs);
+    this.#checkSettled();
+    await waitUntil(() => this.faults.areOver, callsEndMs);
+    await advance(backlogMs);
+    this.holds.finish(this.all);
+    this.blame.finish();
+    this.#checkHandles('an idle client keeps no process alive');
+    for (const application of this.all) application.close();
+    await advance(1_000);
+    this.#checkSettled();
+    this.#checkHandles('a closed client keeps no process alive');
+  }
+
+  #checkSettled(): void {
+    for (const { name, taskCount, calls } of this.all) {
+      check(taskCount === 0, 'every promise of the client settles', () => {
+        return `${name} waits for ${[...calls].map((call) => call.name).join(', ')}`;
+      });
+    }
+  }
+
+  #checkHandles(invariant: Parameters<typeof check>[1]): void {
+    for (const { name, process } of this.all) {
+      check(process.handles.size === 0, invariant, () => `${name} has ${process.handles.size}`);
+    }
+  }
+
+  /** A queue of jobs may lose a message, or deliver it twice. */
+  #post(handover: Handover): void {
+    const { prng } = this.#options;
+    for (let count = prng.pick([0, 1, 1, 1, 2, 2]); count > 0; count -= 1) {
+      const open = this.all.filter(({ isClosed }) => !isClosed);
+      if (open.length > 0) prng.pick(open).receive(handover);
+    }
+  }
+
+  #connect({ name, process }: Application, id: number, address: string): SimConnection {
+    const { port, trace } = this.#options;
+    const { prng } = process.options;
+    const nodeId = Number(/\d+/.exec(address)?.[0]);
+    this.#connectionCount += 1;
+    const origin = `10.0.0.${id}:${10_000 + this.#connectionCount}`;
+    const connection: SimConnection = new SimConnection({
+      process,
+      nodeId,
+      name,
+      handshakeMicros: this.faults.handshakeMicrosOf(name, nodeId) + prng.below(2_000),
+      openSocket: (events) => port.open({ id, prng, address: origin }, nodeId, events),
+      onSent: (request) => {
+        this.blame.sent(request);
+        const { args } = request;
+        if (args[0] !== 'KLOCK') return;
+        // A client whose connection has no room for another wait polls.
+        if (args.includes('ASYNC')) this.waits.sent(args);
+        else this.waits.refused(args);
+      },
+      onEnd: (commands, wasHealthy) => {
+        if (!wasHealthy) for (const command of commands) this.waits.excuse(command);
+      },
+      trace: (line) => trace(`${origin} to node ${nodeId} ${line}`, line.startsWith('sends')),
+    });
+    this.faults.opened(name, connection);
+    return connection;
+  }
+}
+
+function addressOf(nodeId: number): string {
+  return `${hostOf(nodeId)}:6379`;
+}

@@ -1,0 +1,275 @@
+import { afterAll, beforeAll, describe, expect, onTestFinished, test } from 'vitest';
+import { parse } from 'yaml';
+import { protocolVersions } from '../../../src/base/versions.ts';
+import { blocksByHand, blocksOf, blockWith, oldBlocksOf } from '../../harness/manual.ts';
+import { repositoryFolder } from '../../harness/product.ts';
+import { buildRelease, lacksRelease, type Release } from '../../harness/release-build.ts';
+import { Site } from '../../harness/site.ts';
+import { findDifferences } from './production-folder.ts';
+
+/* Pastes docs/operate/production.md, and checks what its installers and the other guides refuse. */
+
+const isLinux = process.platform === 'linux';
+const slow = { timeout: 600_000 };
+const setup = blocksOf('Change the cluster').join('');
+const untilOk = 'fencepost cluster status --wait';
+const loadUsers = () => oldBlocksOf('Change the users', 'users').join('');
+const backToNpm = blockWith('--force ./fencepost-0.6.0.tgz', '../../CHANGELOG');
+const downgrade = backToNpm.replace('0.6.0', '0.5.0');
+const addSetting = `echo 'maxclients 999' >> fencepost/fencepost.conf; ${setup}`;
+
+/** Returns the process ID, the program and the installed files of node 1. */
+function stateOf(site: Site): Promise<string> {
+  return site.on(
+    1,
+    'cat ../pid; readlink /opt/fencepost /opt/fencepost/bin; find /etc/ -type f | xargs cksum',
+  );
+}
+
+async function expectRefusal(site: Site, run: () => Promise<string>, text: string): Promise<void> {
+  const before = await stateOf(site);
+  await expect(run()).rejects.toThrow(text);
+  expect(await stateOf(site)).toBe(before);
+}
+
+describe.skipIf(!isLinux)('a new cluster', slow, () => {
+  let site: Site;
+  beforeAll(async () => {
+    site = await Site.create();
+    await site.paste(`mkdir node_modules; ln -s '${repositoryFolder()}' node_modules/fencepost`);
+  });
+  afterAll(() => site.remove());
+
+  async function runApplication(): Promise<number> {
+    const [program = '', run = ''] = blocksOf(4);
+    site.write('app.mjs', site.here(program));
+    return Number(/^token (\d+)$/m.exec(await site.paste(run))?.[1]);
+  }
+
+  test('grants a lock over TLS once a machine that was down is back', async () => {
+    const steps = [...blocksOf(1), ...blocksOf(2)].join('');
+    await site.loseMachine(3);
+    await expect(site.paste(steps)).rejects.toThrow('no route');
+    await expect(site.asAdmin('fencepost cluster init --timeout 5s')).rejects.toThrow('3');
+    site.addMachine(3);
+    await site.install(blocksOf(1).join(''));
+    expect(await site.paste(blocksOf(3).join(''))).toMatch(/\nit works\n$/);
+    expect(await site.asAdmin(untilOk)).toMatch(/ 1\/2\/3\n\nonly for Redlock/);
+    const call = 'fencepost call --node 10.0.0.2:7379 --cacert ca.crt';
+    const asApp = `${call} --user app --requirepass-file app.password`;
+    expect(await site.paste(`${asApp} KLOCK any me 1000`)).toContain('(integer)');
+    await expect(site.paste(`${asApp} FLUSHALL`)).rejects.toThrow('NOPERM');
+    await expect(site.paste(`${call} GET any`)).rejects.toThrow('NOAUTH');
+  });
+
+  test('lets Prometheus scrape every node, but only with its login', async () => {
+    const [check = '', yaml = ''] = blocksOf(5);
+    expect(await site.paste(check)).toBe('fencepost_voters 3\n');
+    const [job] = parse(site.read(parse(yaml).scrape_config_files[0])).scrape_configs;
+    const login = `-u ${job.basic_auth.username}:$(cat ${job.basic_auth.password_file})`;
+    const [{ targets }] = job.static_configs;
+    expect(targets).toHaveLength(3);
+    for (const target of targets) {
+      const url = `${job.scheme}://${target}/metrics`;
+      const scrape = `curl -fsS --cacert ${job.tls_config.ca_file} ${url}`;
+      expect(await site.paste(`${scrape} ${login}`)).toContain('\nfencepost_voters 3\n');
+      await expect(site.paste(scrape)).rejects.toThrow('401');
+    }
+  });
+
+  test('is unchanged by a repeated installer', async () => {
+    await site.on(1, 'sed -i 1iFENCEPOST_LOG_LEVEL=info /etc/fencepost.env');
+    const before = await stateOf(site);
+    expect(await site.install(setup)).toMatch(/^(node \d: ready\n){3}the cluster is ok.*\n$/);
+    expect(await stateOf(site)).toBe(before);
+  });
+
+  test.for([
+    ['node', 'sed -i s/id=1/id=2/ node.env', 'this machine is node 1'],
+    ['address', 'echo address=10.0.0.7 >> node.env', 'the node is running at'],
+    ['cluster', 'openssl rand -hex 32 > fencepost/cluster-secret', 'another cluster secret'],
+  ])('refuses the installer of another %s', async ([name, change, text = '']) => {
+    const script = `cp -r node-1 ${name} && cd ${name} && ${change} && sh install.sh`;
+    await expectRefusal(site, () => site.on(1, script), text);
+  });
+
+  test('serves the application and the backup without the first node', async () => {
+    const before = await runApplication();
+    await site.on(1, 'systemctl kill');
+    expect(await runApplication()).toBeGreaterThan(before);
+    expect(await site.paste(blocksOf(6).join(''))).toMatch(/^saved \d+ bytes.*LAST TOKEN/s);
+    expect(await site.install(setup)).toContain('node 1: starting\nnode 1: ready\n');
+  });
+
+  test('restarts no node that the majority needs, but still renews its certificate', async () => {
+    await site.loseMachine(3);
+    await expect(site.install(blockWith('--renew', 'tls'))).rejects.toThrow('no route');
+    expect(await site.on(2, 'cat /etc/fencepost/node.crt')).toBe(site.read('fencepost/node.crt'));
+    await expectRefusal(site, () => site.install(addSetting), 'the majority needs node 1');
+  });
+
+  test('passes the check before emptying a node only with a majority', async () => {
+    const check = () => site.asAdmin(blocksOf('Before you empty', 'recover').join(''));
+    expect(await check()).toMatch(/^saved \d+ bytes/);
+    await site.on(2, 'systemctl stop');
+    await expect(check()).rejects.toThrow('CLUSTERDOWN');
+  });
+
+  test("shows the log if a node can't start", async () => {
+    await site.on(1, 'systemctl stop; echo FENCEPOST_PORT=none >> /etc/fencepost.env');
+    await expect(site.install(setup)).rejects.toThrow(/FENCEPOST_PORT.*node 1: not ready/s);
+  });
+});
+
+test.skipIf(!isLinux)('a cluster of one gets two more nodes', slow, async () => {
+  const site = await Site.create();
+  onTestFinished(() => site.remove());
+  await site.paste('fencepost cluster setup 10.0.0.1');
+  await expect(site.install(setup)).rejects.toThrow('cluster init');
+  await site.paste(blocksOf(3).join(''));
+  await site.install(blocksOf(1).join(''));
+  expect(await site.asAdmin(untilOk)).toContain(' 1/2/3\n');
+});
+
+test.skipIf(!isLinux || lacksRelease('19817d46'))(
+  'the installers upgrade a cluster from the guide of 0.5.0, undo no change, and allow a way back',
+  slow,
+  async () => {
+    const site = await Site.create();
+    onTestFinished(() => site.remove());
+    site.write('fencepost-0.5.0.tgz', await buildRelease('19817d46'));
+    const [copy = '', ...install] = blocksByHand(2);
+    await site.paste(blocksByHand(1).join('') + copy);
+    const secret = 'a secret that only the nodes have';
+    for (const id of [1, 2, 3]) {
+      const own = install.join('').replace(/^id=.*/m, `id=${id} address=10.0.0.${id}`);
+      await site.on(id, `echo ${secret} > fencepost/cluster-secret\n${own}`);
+    }
+    await site.paste(blocksByHand(3).join(''));
+    await site.asAdmin(`fencepost call ACL SETUSER app resetpass '>new' '~a"\\*'`);
+    site.write('app.password', 'new\n');
+    await expect(site.asAdmin(loadUsers())).rejects.toThrow('lacks the password');
+    const snapshot = 'fencepost call ACL LIST; fencepost call KLOCK kept me 3600000';
+    const before = await site.asAdmin(snapshot);
+    // The new command can still sort the old cluster's locks.
+    const list = 'fencepost call KLOCK kept rival 1000; fencepost locks --sort refusals --json';
+    expect(await site.asAdmin(list)).toMatch(/"refusals": ?1\b/);
+
+    site.writeArchive(repositoryFolder());
+    const step = (name: number | string) => site.paste(blocksOf(name, 'upgrade').join(''));
+    await site.paste(blockWith('ACL LIST', '../../CHANGELOG'));
+    for (const name of [1, 2]) await step(name);
+    await expectRefusal(site, () => step(3), 'cluster-secret differs');
+    site.write('fencepost/cluster-secret', `${secret}\n`);
+    await site.on(3, 'systemctl stop');
+    await expectRefusal(site, () => step(3), 'is unreachable or not ready');
+    await site.on(3, 'systemctl start');
+    await site.asAdmin(untilOk);
+    await site.paste('scp fencepost-*.tar.gz 10.0.0.1:');
+    await site.on(1, blocksOf('Without the installer', 'upgrade').join(''));
+    await expectNodes(site, 2);
+    await site.on(1, downgrade);
+    await expectNodes(site, 3);
+    for (const name of [3, 4]) await step(name);
+    expect(await step(5)).toContain('matches this folder');
+    await expect
+      .poll(() => site.asAdmin('fencepost call INFO'))
+      .toContain(`protocol_version:${protocolVersions.current}`);
+    await site.install(blockWith('--renew', 'tls'));
+    await site.asAdmin(loadUsers());
+    expect(await site.asAdmin(snapshot)).toBe(before);
+    await expectDowngrade(site);
+  },
+);
+
+test.skipIf(!isLinux || lacksRelease('c1d39984'))(
+  'the folder of 0.6.0 takes a new version and a new password at once, and the nodes can go back',
+  slow,
+  async () => {
+    const site = await Site.create();
+    onTestFinished(() => site.remove());
+    const build = await buildRelease('c1d39984');
+    site.write('fencepost-0.6.0.tgz', build);
+    await setUpWith(site, 'c1d39984');
+    const hold = () => site.asAdmin('fencepost call KLOCK kept me 3600000');
+    const token = await hold();
+    expect(() => site.read('history.json')).toThrow('ENOENT');
+    site.writeArchive(repositoryFolder());
+    await site.paste(
+      'sed -i "s/$(cat app.password)/new/" fencepost/users.acl; echo new > app.password',
+    );
+    expect(await site.install(setup)).toContain("change user 'app': done");
+    expect(await findDifferences(site)).toEqual([]);
+    expect(await hold()).toBe(token);
+    for (const id of [1, 2, 3]) {
+      await site.paste(`scp fencepost-0.6.0.tgz 10.0.0.${id}:`);
+      await site.on(id, backToNpm);
+      await expectNodes(site, id, / 0\.6\.0$/gm);
+    }
+    expect(await hold()).toBe(token);
+  },
+);
+
+test.skipIf(!isLinux || lacksRelease('73dafd8b'))(
+  'the guide upgrades the folder of 0.9.0, leads back with its installers, and upgrades again',
+  slow,
+  async () => {
+    const site = await Site.create();
+    onTestFinished(() => site.remove());
+    site.writeArchive(await buildRelease('73dafd8b'), '0.9.0');
+    await setUpWith(site, '73dafd8b');
+    const hold = () => site.asAdmin('fencepost call KLOCK kept me 3600000');
+    const token = await hold();
+    const guide = [2, 3, 4, 5].flatMap((step) => blocksOf(step, 'upgrade')).join('');
+    for (const [commands, version] of [
+      [guide, / 0\.10\.0$/gm],
+      [withOldCommand(guide), / 0\.9\.0$/gm],
+      [guide, / 0\.10\.0$/gm],
+    ] as const) {
+      await site.asAdmin(untilOk);
+      expect(await site.paste(commands)).toContain('matches this folder');
+      await expectNodes(site, 3, version);
+      expect(await hold()).toBe(token);
+    }
+  },
+);
+
+/** Creates a cluster with a release's command, by the production guide of 0.6.0. */
+async function setUpWith(site: Site, release: Release): Promise<void> {
+  const build = await buildRelease(release);
+  await site.paste(`mkdir old; cp -r ${build}/bin ${build}/dist ${build}/package.json old
+    ln -s '${repositoryFolder()}/node_modules' old
+    git -C '${repositoryFolder()}' archive ${release} deploy | tar -x -C old`);
+  for (const step of ['1. ', '2. ', '3. ']) {
+    await site.paste(withOldCommand(oldBlocksOf(step, 'production').join('')));
+  }
+}
+
+function withOldCommand(commands: string): string {
+  return commands.replace(/^fencepost /gm, 'node old/bin/fencepost.js ');
+}
+
+async function expectNodes(site: Site, count: number, version = / 0\.5\.0$/gm): Promise<void> {
+  await site.asAdmin(untilOk);
+  const nodes = async () => (await site.asAdmin(untilOk)).match(version);
+  await expect.poll(nodes).toHaveLength(count);
+}
+
+/** The backup is from this version, and has a password that is then retired. */
+async function expectDowngrade(site: Site): Promise<void> {
+  await site.asAdmin(blocksOf('Back up', 'backup').join(''));
+  await site.asAdmin(`mv app.password old.password; echo newer > app.password
+    sed -i -E '/^user app /s/#[0-9a-f]+/>newer/' fencepost/users.acl
+    ${loadUsers()}`);
+  const [copy = '', stop = '', restore = ''] = oldBlocksOf('Restore a backup', 'backup');
+  await site.paste(copy);
+  for (const id of [1, 2, 3]) await site.on(id, stop);
+  await site.on(1, restore);
+  for (const id of [1, 2, 3]) await site.on(id, downgrade);
+  await expectNodes(site, 3);
+  const read = (file: string) =>
+    site.asAdmin(`fencepost call --user app --requirepass-file ${file} PING`);
+  expect(await read('app.password')).toContain('PONG');
+  await expect(read('old.password')).rejects.toThrow('WRONGPASS');
+  expect(await site.asAdmin('fencepost call GET kept')).toContain('me');
+}
