@@ -59,7 +59,7 @@ export default defineConfig({
             fuzzy: (term) => (term.length > 4 ? 0.2 : false),
             // Users' pages come before the history and the contributors' pages.
             boostDocument: (id) =>
-              /\/(design\/|test\/|old-upgrades|CHANGELOG|CONTRIBUTING|DESIGN)/.test(id) ? 0.4 : 1,
+              /\/(design\/|test\/|CHANGELOG|CONTRIBUTING|DESIGN)/.test(id) ? 0.4 : 1,
           },
         },
       },
