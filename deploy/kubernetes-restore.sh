@@ -35,7 +35,6 @@ field() { kube get statefulset "$name" --show-managed-fields -o "jsonpath=$1"; }
 delete_pod() { kube delete "pod/$pod" "pvc/$pod-data" --ignore-not-found --timeout 2m >/dev/null; }
 in_pod() { kube exec "$pod" -c fencepost -- "$@"; }
 upload() { kube exec -i "$pod" -c fencepost -- sh -c "cat > /upload/$1"; }
-image_has() { help=$(in_pod fencepost "$1" --help) || exit; echo "$help" | grep -q -e "$2"; }
 may() { ! kube auth can-i "$@" 2>/dev/null | grep -q '^no'; }
 has_users() { grep -aq '^user ' "$users"; }
 fail() { printf '%s\n' "$1" >&2 && exit 1; }
@@ -99,10 +98,7 @@ read_users() {
   else return 0
   fi
   echo "# the users that $origin had on $(date -u)"
-  if image_has backup --users; then in_pod fencepost backup --users /upload/current; return; fi
-  in_pod cat /upload/current >"$folder/current"
-  fencepost backup --users "$folder/current" ||
-    fail "The image is older than this script, so use the script of the image's release, or install this release's fencepost here."
+  in_pod fencepost backup --users /upload/current
 }
 
 # Writes the file $users, which stays empty if the users are unknown. The nodes come before the
@@ -217,8 +213,7 @@ spec: $claim_spec
 END
 start_pod "persistentVolumeClaim: { claimName: data-$name-1 }"
 upload backup <"$file"
-# Release 0.6.0 has no --wait.
-if image_has restore --wait; then restore_in_pod --wait "${seconds}s"; else sleep "$seconds"; restore_in_pod; fi
+restore_in_pod --wait "${seconds}s"
 delete_pod
 for id in $(seq "$count"); do
   [ "$id" = 1 ] || delete_claim "$id"

@@ -1,4 +1,4 @@
-import { lostMajorityAdvice, writeError } from '../exit-codes.ts';
+import { lostMajorityAdvice } from '../exit-codes.ts';
 import { chooseArchives } from './archives.ts';
 import { createAuthority, updateCertificate } from './certificates.ts';
 import { type Draft, withDraft } from './draft.ts';
@@ -22,7 +22,6 @@ import {
 import type { SetupFlags } from './setup-command.ts';
 import { tryCertificates } from './try-certificates.ts';
 import {
-  byHandAdvice,
   checkPrefix,
   createSecret,
   createUsersFile,
@@ -79,9 +78,6 @@ async function update(
   const files = new Map([...names].map((name) => [name, draft.read(name)]));
   const users = findUsers(draft, config);
   if (users !== undefined && files.has(usersFile)) files.set(usersFile, hashedFileOf(users));
-  if (!isNew && !draft.has('prometheus-job.yml')) {
-    writeError(`warning: ${usersFile} may be older than the cluster's users; ${byHandAdvice}`);
-  }
   // In a folder of 0.6.0, only the installers show the previous users.
   if (!hasHistory(draft))
     addToHistory(draft, {

@@ -17,10 +17,6 @@ import { findName } from './settings.ts';
 
 export const usersFile = 'fencepost/users.acl';
 
-export const byHandAdvice =
-  'if you have used ACL SETUSER or ACL DELUSER, first follow ' +
-  'docs/reference/old-upgrades.md#a-cluster-that-was-set-up-by-hand';
-
 export function createSecret(): string {
   return `${randomBytes(32).toString('hex')}\n`;
 }
