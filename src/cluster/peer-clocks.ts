@@ -1,5 +1,4 @@
 import { timing } from '../base/timing.ts';
-import { clockProbeVersion } from '../base/versions.ts';
 import { type ControlMessage, encodeControl } from './control-message.ts';
 import type { Health } from './health.ts';
 
@@ -83,9 +82,7 @@ export class PeerClocks {
   }
 
   #canAnswer(nodeId: number): boolean {
-    const { health } = this.#cluster;
-    const version = health.helloOf(nodeId)?.protocolVersions.current ?? 0;
-    return version >= clockProbeVersion && health.stateOf(nodeId) !== 'down';
+    return this.#cluster.health.stateOf(nodeId) !== 'down';
   }
 
   #send(nodeId: number, message: ControlMessage): void {

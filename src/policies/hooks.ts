@@ -25,7 +25,6 @@ import { renewRecord } from './redlock/vote-record.ts';
  * The hooks through which the core calls the policies. A request passes them in this order:
  *
  *   hook              called by          policy
- *   refuseToForward   the client's node  redlock: an old leader would count no votes
  *   runCommand        the leader         redlock: the port refuses a release that checks no owner
  *     allCommands                          guard: repeats a careless change without its key
  *       and runScript                        redlock: runs the command on each view of its keys
@@ -38,7 +37,7 @@ import { renewRecord } from './redlock/vote-record.ts';
  * Forwarding itself dates and marks late requests; see `late/delay.ts`.
  */
 export { isPortRefusal as abortsRequest } from './redlock/port-refusals.ts';
-export { refuseToForward, runCommand } from './redlock/redlock-port.ts';
+export { runCommand } from './redlock/redlock-port.ts';
 
 export const allCommands: readonly Command[] = commandsWith(
   createKdoctor((context) => findPolicies(context)?.doctor),

@@ -3,12 +3,7 @@ import { splitAddress } from '../base/address.ts';
 import { ByteReader, ByteWriter } from '../base/byte-codec.ts';
 import { assert, FencepostError } from '../base/errors.ts';
 import { limits } from '../base/limits.ts';
-import {
-  describeVersions,
-  oldestPeerRelease,
-  protocolVersions,
-  type VersionRange,
-} from '../base/versions.ts';
+import { describeVersions, type VersionRange } from '../base/versions.ts';
 
 /*
  * The handshake at the start of a link between the dialler D and the acceptor A:
@@ -167,7 +162,7 @@ export class DiallerHandshake {
   #receiveRefusal({ refusal, bytes, proof }: RefusalFrame): HandshakeStep {
     const proven =
       this.#peerGreeting !== undefined && isSameProof(proof, this.#prove('refusal', bytes));
-    return { kind: 'refused', send: undefined, refusal: { ...withUpgradeAdvice(refusal), proven } };
+    return { kind: 'refused', send: undefined, refusal: { ...refusal, proven } };
   }
 
   #prove(purpose: ProofParts['purpose'], answer: Buffer): Buffer {
@@ -283,20 +278,7 @@ function findVersionRefusal(ours: VersionRange, theirs: VersionRange): Refusal |
   const text =
     `no common protocol version: this node supports ${describeVersions(ours)}, ` +
     `the other node ${describeVersions(theirs)}`;
-  return withUpgradeAdvice({ code: refusalCodes.protocolVersion, text });
-}
-
-/** Reads the text, because an old node that refuses this one sends nothing else. */
-function withUpgradeAdvice(refusal: Refusal): Refusal {
-  const { code, text } = refusal;
-  const latestVersions = /(\d+), the other node (?:\d+ to )?(\d+)$/.exec(text)?.slice(1) ?? [];
-  const isTooOld = latestVersions.some((version) => Number(version) < protocolVersions.oldest);
-  if (code !== refusalCodes.protocolVersion || !isTooOld) return refusal;
-  const advice =
-    `one of the nodes runs a release before ${oldestPeerRelease}. Upgrade all nodes to ` +
-    `${oldestPeerRelease} first, or stop all nodes once and start them with the new version; the ` +
-    'data stays whole either way';
-  return { code, text: `${text}; ${advice}` };
+  return { code: refusalCodes.protocolVersion, text };
 }
 
 function refuse(refusal: Refusal, send: Buffer | undefined): HandshakeStep {

@@ -78,10 +78,3 @@ test('a peer that is down has no offset', () => {
   pair.peerState = 'down';
   expect(pair.own.findOffsetMs(2)).toBeUndefined();
 });
-
-test('sends no probe to 0.5.0, which would reject it', () => {
-  const pair = new Pair();
-  pair.peerVersion = 15;
-  pair.own.probe();
-  expect(pair.inFlight).toEqual([]);
-});

@@ -8,14 +8,17 @@ import {
 } from '../harness/linux-archive.ts';
 import { blocksOf } from '../harness/manual.ts';
 import { repositoryFolder } from '../harness/product.ts';
-import { buildRelease, lacksRelease, lastNpmRelease } from '../harness/release-build.ts';
+import { buildRelease, lacksRelease } from '../harness/release-build.ts';
 import { lacks } from '../harness/requirements.ts';
 import { Site } from '../harness/site.ts';
+
+/** Any release whose version differs from this build's. */
+const otherRelease = '73dafd8b';
 
 const slow = { timeout: 600_000 };
 const cannotRun =
   lacks('official-node', () => (findOfficialNode() ? undefined : 'no node can be bundled')) ||
-  lacksRelease(lastNpmRelease);
+  lacksRelease(otherRelease);
 
 describe.skipIf(cannotRun)('the Linux archive', slow, () => {
   let site: Site;
@@ -96,7 +99,7 @@ describe.skipIf(cannotRun)('the Linux archive', slow, () => {
     await site.paste(`gzip -dc ${linuxArchive} | tar --delete ${linuxFolder}/node_modules |
       gzip > without-leveldb; mv without-leveldb ${linuxArchive}`);
     await expect(install()).rejects.toThrow("doesn't run on this machine");
-    site.writeArchive(await buildRelease(lastNpmRelease));
+    site.writeArchive(await buildRelease(otherRelease));
     await expect(install()).rejects.toThrow('contains version');
     const other = process.arch === 'x64' ? 'arm64' : '"x64"';
     await site.paste(`mv ${linuxArchive} ${linuxArchive.replace(process.arch, other)}`);

@@ -7,7 +7,7 @@ import { TestAuthority } from '../harness/certificates.ts';
 import { elapse } from '../harness/elapse.ts';
 import { blockWith } from '../harness/manual.ts';
 import { repositoryFolder } from '../harness/product.ts';
-import { lastNpmRelease } from '../harness/release-build.ts';
+import { lastRelease } from '../harness/release-build.ts';
 import { quote } from './host.ts';
 import { Load, type Login, withClient } from './kubernetes/load.ts';
 import {
@@ -371,8 +371,8 @@ describe('the chart with one node and TLS', () => {
 });
 
 describe('the manifest', () => {
-  test('applies over a running cluster of 0.6.0', async () => {
-    const old = `git -C ${quote(repositoryFolder())} show ${lastNpmRelease}:deploy/kubernetes.yaml`;
+  test('applies over a running cluster of the last release', async () => {
+    const old = `git -C ${quote(repositoryFolder())} show ${lastRelease}:deploy/kubernetes.yaml`;
     await desk(`${old} | ${fitManifest('old')} > old.yaml`);
     await desk(
       blockWith('cluster init', 'kubernetes').replace('deploy/kubernetes.yaml', 'old.yaml'),

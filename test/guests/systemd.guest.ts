@@ -3,7 +3,7 @@ import { expect, onTestFinished, test } from 'vitest';
 import { buildArchive, linuxArchive } from '../harness/linux-archive.ts';
 import { blocksOf, blockWith, oldBlocksOf, printedCommands } from '../harness/manual.ts';
 import { repositoryFolder } from '../harness/product.ts';
-import { buildRelease, lastNpmRelease, packageFoldersOf } from '../harness/release-build.ts';
+import { buildRelease, lastRelease, packageFoldersOf } from '../harness/release-build.ts';
 import { Guest } from './guest.ts';
 import { paths, shell } from './host.ts';
 import { Workers } from './workers.ts';
@@ -11,7 +11,7 @@ import { Workers } from './workers.ts';
 /*
  * Follows docs/operate/production.md, and the guides that continue with its cluster. The host is
  * the workstation. On the machines, the reader is an ordinary user with sudo. They have
- * Node.js only while they run 0.6.0.
+ * Node.js only while they run the last release.
  */
 
 const first = new Guest({ number: 1 });
@@ -189,20 +189,11 @@ test('two machines that return after a recovery never grant a held lock', async 
   await expect.poll(() => onWorkstation('fencepost call KGET payout')).toContain(String(token));
 });
 
-test('a cluster of 0.6.0 moves to the Linux archive, under load', async () => {
+test('a cluster of the last release moves from npm to the Linux archive, under load', async () => {
   await startLastRelease();
   const before = await runtimes();
   expect(before).toEqual(machines.map(() => '/opt/node/bin/node\n'));
   await upgrade('from-npm');
-});
-
-test('a node goes back to 0.6.0', async () => {
-  await onWorkstation(`scp fencepost-*.tgz ${third.address}:`);
-  await on([third], blockWith('--force ./fencepost-0.6.0.tgz', '../../CHANGELOG'));
-  await waitForCluster();
-  expect(await on([third], 'fencepost --version')).toEqual(['0.6.0\n']);
-  expect((await runtimes())[2]).toBe('/opt/node/bin/node\n');
-  await onWorkstation(installerOf(3));
 });
 
 test('another archive replaces that one without Node.js, under load', async () => {
@@ -317,15 +308,16 @@ async function expectRestored(name: string, oldToken: number): Promise<void> {
   expect(Number(/"token"\n.* (\d+)/.exec(lock)?.[1])).toBeGreaterThan(oldToken);
 }
 
-/** Erases the machines and the folder, and follows 0.6.0's production guide. */
+/** Erases the machines and the folder, and follows the last release's production guide with npm. */
 async function startLastRelease(): Promise<void> {
-  const release = await buildRelease(lastNpmRelease);
+  const release = await buildRelease(lastRelease);
   await shell(`tar -xf ${paths.archive}
     rm -r package/{bin,dist,deploy}
     cp -r ${release}/{bin,dist,package.json} package
     tar -C ${repositoryFolder()} -c ${packageFoldersOf(release).join(' ')} | tar -x -C package
-    git -C ${repositoryFolder()} archive ${lastNpmRelease} deploy | tar -x -C package
-    find workstation -mindepth 1 -maxdepth 1 ! -name bin ! -name '*-linux-*' -exec rm -r {} +`);
+    git -C ${repositoryFolder()} archive ${lastRelease} deploy | tar -x -C package
+    find workstation -mindepth 1 -maxdepth 1 ! -name bin ! -name '*-linux-*' -exec rm -r {} +
+    mv workstation/${linuxArchive} .`);
   for (const machine of machines) {
     await machine.run(`systemctl disable --now fencepost
       rm -r /{etc,opt,var/lib,usr/local/bin}/fencepost* ~ops/node-*
@@ -335,5 +327,6 @@ async function startLastRelease(): Promise<void> {
     const block = oldBlocksOf(step, 'production').join('');
     await onWorkstation(block.replace(/^fencepost /gm, 'node ../package/bin/fencepost.js '));
   }
+  await shell(`mv ${linuxArchive} workstation`);
   await waitForCluster();
 }

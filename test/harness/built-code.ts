@@ -18,7 +18,7 @@ export function readBuiltModules(checkout: string): readonly BuiltModule[] {
     .flatMap((name) => {
       const path = join(dist, name);
       const parts = fs.readFileSync(path, 'utf8').split(/^(?=\/\/ \S+\.\w+$)/m);
-      // Releases up to 0.7.0 have one file for each module, and no such comments.
+      // Code without such a comment counts as that of the file itself.
       const own = `src/${name.replaceAll('\\', '/').replace(/\.js$/, '.ts')}`;
       return parts.map((code) => ({ source: /^\/\/ (\S+)\n/.exec(code)?.[1] ?? own, path, code }));
     });

@@ -2,7 +2,7 @@ import { execFileSync } from 'node:child_process';
 import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { repositoryFolder } from './product.ts';
-import { releases } from './release-build.ts';
+import { lastRelease, releases } from './release-build.ts';
 
 /** Returns the code blocks under a heading, or under a step's number, of a page for operators. */
 export function blocksOf(step: number | string, page = 'production'): readonly string[] {
@@ -27,19 +27,9 @@ export function printedCommands(output: string): string {
   return lines.replace(/^ +/gm, '').trim();
 }
 
-/** Returns the code blocks of a step in the production guide of 0.5.0, which had no installer. */
-export function blocksByHand(step: number): readonly string[] {
-  return releasedBlocks(`${releases['19817d46']}:docs/operate/production.md`, `${step}. `);
-}
-
-/**
- * Returns the code blocks of a section in the manual of 0.6.0, whose commands must keep working.
- */
-export function oldBlocksOf(heading: string, page: string): readonly string[] {
-  return releasedBlocks(`${releases.c1d39984}:docs/operate/${page}.md`, heading);
-}
-
-function releasedBlocks(file: string, heading: string): readonly string[] {
+/** Returns the code blocks of a section in the last release's manual. */
+export function oldBlocksOf(heading: string, name: string): readonly string[] {
+  const file = `${releases[lastRelease]}:docs/operate/${name}.md`;
   const page = execFileSync('git', ['show', file], { cwd: repositoryFolder(), encoding: 'utf8' });
   return blocksIn(page.split(/^## /m).find((each) => each.startsWith(heading)) ?? '');
 }

@@ -206,7 +206,6 @@ export class SmallNode {
     return {
       nodeId: id,
       startId: `start-of-${id}`,
-      protocolVersionOf: () => cluster.protocolVersion,
       isReachable: () => cluster.isReachable,
       leaderOf: (number) => nodeOf(this.raft(number).leader),
       sendRequest: (to, body) => cluster.send(id, to, { kind: 'request', body }),

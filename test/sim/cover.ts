@@ -122,7 +122,7 @@ function settingsOf(profile: Profile): readonly string[] {
     'several partitions': profile.partitionCount > 1,
     'guarded workers': workerClientCount > 0 && profile.isGuarded,
     'unguarded workers': workerClientCount > 0 && !profile.isGuarded,
-    upgrade: profile.upgradeAtMs > 0,
+    'unique owners': profile.hasUniqueOwners && profile.redlockClientCount > 0,
     'encoded messages': isCluster && profile.encodesMessages,
     'lost frames': isCluster && network.lossOneIn > 0,
     'duplicated frames': isCluster && network.duplicateOneIn > 0,

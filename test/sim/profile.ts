@@ -105,8 +105,8 @@ export interface Profile extends Clients {
   readonly hasTwins: boolean;
   /** Whether `guard-locks` covers the locks of the workers, and those of the correct clients. */
   readonly isGuarded: boolean;
-  /** The nodes announce the oldest protocol until this time, as before a rolling upgrade. */
-  readonly upgradeAtMs: number;
+  /** Whether Redlock lists rely on `--unique-owners` instead of the Redlock port. */
+  readonly hasUniqueOwners: boolean;
   readonly keyCount: number;
   /** The longest time that a client waits between a reply and its next command. */
   readonly thinkMs: number;
@@ -273,11 +273,6 @@ export function drawProfile(prng: Prng, options: ProfileOptions): Profile {
   return reconcile({ ...focused, ...fields, knobs });
 }
 
-/** A cluster that is being upgraded lacks the port, so its lists rely on `--unique-owners`. */
-export function hasRedlockPort({ upgradeAtMs }: Pick<Profile, 'upgradeAtMs'>): boolean {
-  return upgradeAtMs === 0;
-}
-
 export function needsPeers(focus: Focus | undefined): boolean {
   return focus === 'redlock' || focus === 'partial' || focus === 'late-locks';
 }
@@ -303,7 +298,7 @@ function drawGeneral(prng: Prng, { focus, isLong, ...options }: ProfileOptions):
     clientCount: prng.between(2, 4),
     hasTwins: prng.oneIn(3),
     isGuarded: prng.oneIn(2),
-    upgradeAtMs: nodeCount > 1 && prng.oneIn(5) ? prng.below(pace.safetyMs) : 0,
+    hasUniqueOwners: nodeCount > 1 && prng.oneIn(5),
     keyCount: prng.between(1, 8),
     ttlMsMax: prng.pick([300, 2_000, 15_000, 600_000]),
     network: drawNetwork(prng),
@@ -349,7 +344,7 @@ function fieldsOf(focus: Focus, drawn: Profile, prng: Prng): ProfileFields {
   switch (focus) {
     case 'redlock': {
       const clients = { redlockClientCount: 3, listClientCount: 1, ttlMsMax: 300 };
-      return { ...alone, ...clients, upgradeAtMs: 0, knobs: { votesMsMin: 1_000 } };
+      return { ...alone, ...clients, hasUniqueOwners: false, knobs: { votesMsMin: 1_000 } };
     }
     case 'careless':
       return { ...alone, workerClientCount: 4, knobs: { stepsPerClockRead: 10_000 } };
@@ -368,7 +363,7 @@ function fieldsOf(focus: Focus, drawn: Profile, prng: Prng): ProfileFields {
         faults: [],
         hasSickParts: true,
         hasClockTokens: false,
-        upgradeAtMs: 0,
+        hasUniqueOwners: false,
         safetyMs: 400_000,
         tickMs: timing.tickMs,
         thinkMs: 5 * drawn.thinkMs,
@@ -410,7 +405,7 @@ function drawClientFields(prng: Prng, { knobs }: Profile): ProfileFields {
     faultEveryMs: prng.pick([1_000, 2_000, 5_000]),
     hasClockTokens: false,
     isGuarded: false,
-    upgradeAtMs: 0,
+    hasUniqueOwners: false,
     network: { ...reliableFrames, delayMicrosMax: prng.pick([300, 3_000, 30_000]) },
     encodesMessages: false,
     knobs: {
@@ -441,7 +436,7 @@ function reconcile(profile: Profile): Profile {
   return {
     ...profile,
     ...(isCluster ? {} : single),
-    listClientCount: isCluster && hasRedlockPort(profile) ? profile.listClientCount : 0,
+    listClientCount: isCluster && !profile.hasUniqueOwners ? profile.listClientCount : 0,
     faults: [...faults].filter((kind) => fits(kind, nodeCount)),
     drift: faults.has('drift') ? profile.drift : 0,
   };

@@ -71,7 +71,12 @@ test('tokens follow clocks that jump, also to 1970 and 2099', async () => {
 test('late unlocks apply while nodes pause', async () => {
   // Not every seed has a late unlock in so short a run.
   const options = { seed: 1, nodeCount: 3, focus: 'late-locks', trace: undefined } as const;
-  const pace = { safetyMs: 60_000, thinkMs: 5_000, upgradeAtMs: 0, faults: ['pause'] } as const;
+  const pace = {
+    safetyMs: 60_000,
+    thinkMs: 5_000,
+    hasUniqueOwners: false,
+    faults: ['pause'],
+  } as const;
   const { violation, counts } = await runSeed({ ...options, fields: pace }, pace.safetyMs - 1);
   expect(violation).toBeUndefined();
   expect(counts.lateUnlocks).toBeGreaterThan(0);

@@ -55,8 +55,6 @@ test.for([
   ['this build', '0.8.0', undefined],
   ['this build', '0.9.0', undefined],
   ['this build', '0.10.0', undefined],
-  ['0.8.0', '0.9.0', '79c9d585'],
-  ['0.9.0', '0.10.0', '73dafd8b'],
 ] as const)(
   "%s serves the restored data of %s, with a cron job's hold",
   { timeout: 600_000 },

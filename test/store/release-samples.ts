@@ -58,6 +58,8 @@ export const samples: readonly Sample[] = [
   { release: '79c9d585', nodeCount: 3, partitionCount: 4, signal: 'SIGKILL', hasLeap: true },
   { release: '73dafd8b', nodeCount: 1, partitionCount: 4, signal: 'SIGTERM' },
   { release: '73dafd8b', nodeCount: 3, partitionCount: 4, signal: 'SIGKILL', hasLeap: true },
+  { release: '68e307d7', nodeCount: 1, partitionCount: 4, signal: 'SIGTERM' },
+  { release: '68e307d7', nodeCount: 3, partitionCount: 4, signal: 'SIGKILL', hasLeap: true },
 ];
 
 /** Returns the locks with votes: in a checkpoint, and in the log after it. */

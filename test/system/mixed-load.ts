@@ -16,8 +16,6 @@ const pauseMs = 10;
 interface Client {
   /** A new owner for each round. */
   readonly owner: string;
-  /** Whether its node runs a release before the last one. */
-  readonly isOld: boolean;
   /** @throws Error if the reply is an error */
   send(...args: readonly string[]): Promise<PlainReply>;
   /** @throws Error if the reply is a different one */
@@ -87,7 +85,7 @@ const styles: Readonly<Record<string, (client: Client) => Promise<boolean>>> = {
     return true;
   },
 
-  async 'a permit, and a watched key'({ owner, isOld, send, expect, hold }) {
+  async 'a permit, and a watched key'({ owner, send, expect, hold }) {
     const token = await send('KLOCK', 'permit', owner, longMs, 'LIMIT', '1', 'WAIT', longMs);
     await hold('permit', token, async () => {
       // A change of leaders aborts the transaction, which then must have had no effect.
@@ -95,11 +93,7 @@ const styles: Readonly<Record<string, (client: Client) => Promise<boolean>>> = {
       const before = await send('GET', 'watched');
       await expect('OK', 'MULTI');
       await expect('QUEUED', 'SET', 'watched', owner);
-      const replies = await send('EXEC').catch((failure) => {
-        // A leader of 16c10793 that aborts it just before a transfer replies with UNCERTAIN.
-        if (isOld && String(failure).includes('UNCERTAIN')) return null;
-        throw failure;
-      });
+      const replies = await send('EXEC');
       await expect(replies === null ? before : owner, 'GET', 'watched');
     });
     await expect(1, 'KUNLOCK', 'permit', owner);
@@ -118,7 +112,6 @@ const styles: Readonly<Record<string, (client: Client) => Promise<boolean>>> = {
 interface Worker {
   readonly name: string;
   readonly port: number;
-  readonly isOld: boolean;
   done: Promise<void>;
   /** The number of the last round in which it got its lock. */
   grantedRound: number;
@@ -146,10 +139,7 @@ export class MixedLoad {
   static async start(group: NodeGroup, ids: readonly number[]): Promise<MixedLoad> {
     for (const source of MixedLoad.scripts) await group.ask(ids[0] ?? 1, 'SCRIPT', 'LOAD', source);
     const load = new MixedLoad();
-    await load.attach(
-      ids.map((id) => group.portOf(id)),
-      { isOld: false },
-    );
+    await load.attach(ids.map((id) => group.portOf(id)));
     await load.progress();
     return load;
   }
@@ -162,14 +152,13 @@ export class MixedLoad {
   }
 
   /** Starts one worker for each style on each of the nodes. */
-  async attach(ports: readonly number[], { isOld }: Pick<Worker, 'isOld'>): Promise<void> {
+  async attach(ports: readonly number[]): Promise<void> {
     for (const port of ports) {
       for (const [style, round] of Object.entries(styles)) {
         const name = `${style} on port ${port}`;
         const worker = {
           name,
           port,
-          isOld,
           done: Promise.resolve(),
           grantedRound: 0,
           isStopped: false,
@@ -232,7 +221,7 @@ export class MixedLoad {
       while (!worker.isStopped) {
         this.#roundCount += 1;
         const number = this.#roundCount;
-        const wasGranted = await round(this.#clientOf(connection, worker, `owner-${number}`));
+        const wasGranted = await round(this.#clientOf(connection, `owner-${number}`));
         if (wasGranted) worker.grantedRound = number;
         // The last holder pauses for longer, so that the workers that poll take turns.
         await elapse(wasGranted ? 6 * pauseMs : pauseMs);
@@ -244,7 +233,7 @@ export class MixedLoad {
     }
   }
 
-  #clientOf(connection: Connection, { isOld }: Worker, owner: string): Client {
+  #clientOf(connection: Connection, owner: string): Client {
     const send: Client['send'] = async (...args) => {
       const reply = await connection.ask(args, replyMsMax);
       const failure = [reply].flat().find((part) => part instanceof Error);
@@ -253,7 +242,6 @@ export class MixedLoad {
     };
     return {
       owner,
-      isOld,
       send,
       async expect(expected, ...args) {
         const reply = await send(...args);

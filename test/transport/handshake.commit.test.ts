@@ -155,22 +155,6 @@ describe('a handshake', () => {
     });
   });
 
-  test.each([
-    ['0.1.1', dialler, { oldest: 10, current: 10 }],
-    ['0.2.0', acceptor, { oldest: 10, current: 12 }],
-    ['0.3.0', dialler, { oldest: 12, current: 13 }],
-    ['0.3.0', acceptor, { oldest: 13, current: 13 }],
-    ['0.4.0', dialler, { oldest: 12, current: 14 }],
-  ])('tells how to upgrade a node of %s', (_, old, protocolVersions) => {
-    const options = (side: unknown) =>
-      side === old ? { hello: () => helloOf(1, { protocolVersions }) } : {};
-    const { dialled, accepted } = converse(dialler(options(dialler)), acceptor(options(acceptor)));
-    const text = expect.stringMatching(
-      /^[^;]+; [^;]+ to 0\.5\.0 first, or stop all nodes[^;]+;[^;]+$/,
-    );
-    expect([dialled, accepted]).toMatchObject([{ refusal: { text } }, { refusal: { text } }]);
-  });
-
   test('transfers the reason with a proof if the acceptor refuses it', () => {
     const text = 'node 1 was here before';
     const refusal = { code: 'USED_INCARNATION', text, usedIncarnation: 7 };

@@ -1,15 +1,13 @@
 import type { ByteString } from '../../base/byte-string.ts';
 import { limits } from '../../base/limits.ts';
-import { redlockPortVersion } from '../../base/versions.ts';
 import { type Command, keysOf, type PartitionCommand } from '../../commands/command.ts';
-import type { Work } from '../../commands/connection/work.ts';
 import type { KeyContext } from '../../commands/context.ts';
 import { digestOf } from '../../commands/keys/set-options.ts';
 import { collectionOf } from '../../keyspace/collections/packed.ts';
 import { isAcquired } from '../../keyspace/grant.ts';
 import { changesOf, isShortened, type KeyChange } from '../../keyspace/key-changes.ts';
 import type { Lease, Place } from '../../keyspace/lease.ts';
-import { type ErrorReply, ownError, type Reply } from '../../resp/reply.ts';
+import type { Reply } from '../../resp/reply.ts';
 import { hasOwnerLength, isHeldBy } from './levels.ts';
 import { findTakenUntilMs, hasOwnExpiry, keepTaken } from './overwritten-lease.ts';
 import { FLUSHES_LIST, OWNER_NOT_NAMED, STAYS_TAKEN } from './port-refusals.ts';
@@ -25,24 +23,6 @@ import { hasListLease, isHeldByList } from './vote-record.ts';
  */
 
 type Args = readonly ByteString[];
-
-const OLD_LEADER = ownError(
-  'unsupported',
-  'ERR the leader runs Fencepost 0.5.0 or older, which lacks the Redlock port; finish the ' +
-    'upgrade of all nodes',
-);
-
-/** An older leader would run the writes of the Redlock port without counting their votes. */
-export function refuseToForward(
-  { work, command }: { readonly work: Work; readonly command: PartitionCommand | undefined },
-  cluster: { protocolVersionOf(nodeId: number): number },
-  leaderId: number,
-): ErrorReply | undefined {
-  if (!('caller' in work) || work.caller.usesRedlockPort !== true) return undefined;
-  if (cluster.protocolVersionOf(leaderId) >= redlockPortVersion) return undefined;
-  const mayWrite = !command || (command.runs === 'keys' && !command.flags.includes('readonly'));
-  return mayWrite ? OLD_LEADER : undefined;
-}
 
 /** Runs a command. The caller must roll the request back if `isPortRefusal` accepts the reply. */
 export function runCommand(

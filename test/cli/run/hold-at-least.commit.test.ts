@@ -1,7 +1,6 @@
-import { afterAll, beforeAll, describe, expect, onTestFinished, test } from 'vitest';
+import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 import { FencepostClient } from '../../../src/index.ts';
 import { expectRealTimeBelow } from '../../harness/real-time.ts';
-import { buildRelease, lacksRelease, lastNpmRelease } from '../../harness/release-build.ts';
 import { type CommandResult, runFencepost } from '../../harness/run-command.ts';
 import { type ServerProcess, startServer } from '../../harness/server-process.ts';
 
@@ -113,13 +112,5 @@ describe('--hold-at-least', { tags: 'nightly' }, () => {
     await run('ended --hold-at-least 2s');
     expect(await run('ended --wait 10s')).toEqual(ran);
     expect((await fencepost('history ended')).stdout).toMatch(/expired .* on purpose/);
-  });
-
-  test.skipIf(lacksRelease(lastNpmRelease))('works with a server of 0.6.0', async () => {
-    const old = await startServer({ build: await buildRelease(lastNpmRelease) });
-    onTestFinished(async () => void (await old.stop()));
-    const options = `old --port ${old.port} --hold-at-least 4m`;
-    expect(await run(options)).toEqual(ran);
-    expect((await run(options)).code).toBe(75);
   });
 });

@@ -76,19 +76,6 @@ test("a hold ends early only if the starter's clock agrees with the server's", a
   expect(await run('job')).toEqual(ran);
 });
 
-test.skipIf(lacksRelease('79c9d585'))(
-  "this build and 0.8.0 read each other's records",
-  async () => {
-    const { run, beDownUntil } = await open();
-    const old = await buildRelease('79c9d585');
-    expect([await run('new'), await run('old', 'echo ran', {}, old)]).toEqual([ran, ran]);
-    await beDownUntil(5);
-    // A record of 0.8.0 has only the server's clock.
-    expect(await run('old', 'echo ran', clockAhead(0))).toEqual(ran);
-    expect(await run('new', 'echo ran', {}, old)).toEqual(ran);
-  },
-);
-
 test('an outage delays neither a starter that waits nor the holders of a semaphore', async () => {
   const { run, beDownUntil } = await open();
   const jobs = ['waits --wait 1h', 'two --limit 2', 'two --limit 2'];

@@ -196,12 +196,3 @@ test('the port stores data, and a single node accepts any owner', () => {
   expect(start().send(list, storing)).toEqual(thrice('OK'));
   expect(start(1).send('R1', setNx('worker-1'))).toEqual(['OK']);
 });
-
-test('under a leader of 0.5.0, the port refuses writes and names the version', () => {
-  const { cluster, send } = start();
-  cluster.protocolVersion = 15;
-  for (const args of [setNx(), accepting()]) {
-    expect(send('R1', args)[0]).toMatch(/^ERR the leader runs Fencepost 0\.5\.0/);
-  }
-  expect([...send('R1', ['GET', 'k']), ...send('C1', setNx())]).toEqual([null, 'OK']);
-});

@@ -12,7 +12,7 @@ import type { ReplyChecker } from '../checkers/reply-checker.ts';
 import type { TransactionChecker } from '../checkers/transaction-checker.ts';
 import type { TrustBook } from '../checkers/trust-book.ts';
 import type { VoteChecker } from '../checkers/vote-checker.ts';
-import { hasRedlockPort, type Profile } from '../profile.ts';
+import type { Profile } from '../profile.ts';
 import type { Scheduler } from '../world/scheduler.ts';
 import { AsyncWaitClient } from './async-wait-client.ts';
 import { BatchClient } from './batch-client.ts';
@@ -132,7 +132,7 @@ export function otherClients(options: TrafficOptions): readonly OtherClient[] {
       strikeNow,
       trust,
       nodeCount: profile.nodeCount,
-      usesRedlockPort: hasRedlockPort(profile),
+      usesRedlockPort: !profile.hasUniqueOwners,
     };
     clients.push(new RedlockClient({ ...connection(clients.length), ...own }));
   }

@@ -78,7 +78,7 @@ export function quietProfileOf(nodeCount: number, roundTripMs: number): Profile 
     clientCount: 0,
     hasClockTokens: false,
     isGuarded: false,
-    upgradeAtMs: 0,
+    hasUniqueOwners: false,
     network: { ...reliableFrames, delayMicrosMax: 8, delayMicrosMin: roundTripMs * 500 },
     connectionLimits: {},
     disk: { onLoop: false, syncMicrosMax: 1_000 },

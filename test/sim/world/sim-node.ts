@@ -123,7 +123,6 @@ export class SimNode {
         clock: this.clock,
         scheduler,
         encodesMessages: profile.encodesMessages,
-        upgradeAtMs: profile.upgradeAtMs,
         onCrashReported: () => this.#options.observer.crashReported(),
         onClosed: () => {
           if (this.transport === transport) this.transport = undefined;

@@ -31,7 +31,7 @@ import { CheckPhases } from '../../harness/check-phases.ts';
 import { Prng } from '../../harness/prng.ts';
 import type { Circumstances } from '../checkers/certainty.ts';
 import { redlockKeys } from '../checkers/vote-checker.ts';
-import { hasRedlockPort, type Profile } from '../profile.ts';
+import type { Profile } from '../profile.ts';
 import type { Scheduler } from './scheduler.ts';
 import type { SimClock } from './sim-clock.ts';
 import type { DiskUser } from './sim-disk.ts';
@@ -630,7 +630,7 @@ export class SimProcess implements DiskUser {
 
 function configOf(profile: Profile): Config {
   const settings = {
-    'unique-owners': hasRedlockPort(profile) ? '' : redlockKeys.join(' '),
+    'unique-owners': profile.hasUniqueOwners ? redlockKeys.join(' ') : '',
     'guard-locks': profile.isGuarded ? guardedKeys.join(' ') : '',
     'notify-keyspace-events': profile.loginClientCount > 0 ? 'E$' : '',
     loglevel: 'silent',

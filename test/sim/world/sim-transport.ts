@@ -1,4 +1,3 @@
-import { protocolVersions } from '../../../src/base/versions.ts';
 import { CrashDetector } from '../../../src/transport/crash-detector.ts';
 import type { PeerAddress, PeerHello, Refusal } from '../../../src/transport/handshake.ts';
 import type { OpaquePacket, Packet, RaftPacket } from '../../../src/transport/packet.ts';
@@ -15,8 +14,6 @@ export interface SimTransportOptions {
   readonly clock: SimClock;
   readonly scheduler: Scheduler;
   readonly encodesMessages: boolean;
-  /** See `Profile`. */
-  readonly upgradeAtMs: number;
   readonly onClosed: () => void;
   readonly onCrashReported: () => void;
 }
@@ -110,7 +107,7 @@ export class SimTransport implements TransportPort {
   }
 
   linkUp(peer: SimTransport, direction: 'dialled' | 'incoming'): void {
-    const hello = peer.#announce();
+    const hello = peer.events.hello();
     this.#hellos.set(hello.nodeId, hello);
     this.#crashes.linkUp(hello.nodeId, peer.#instance, direction);
     if (direction === 'dialled') this.events.onLink(hello.nodeId, 'up', hello);
@@ -135,14 +132,6 @@ export class SimTransport implements TransportPort {
     this.#options.network.hangUp(this.#options.nodeId);
     this.#options.onClosed();
     return Promise.resolve();
-  }
-
-  #announce(): PeerHello {
-    const hello = this.events.hello();
-    const { scheduler, upgradeAtMs } = this.#options;
-    if (scheduler.nowMs >= upgradeAtMs) return hello;
-    const { oldest } = protocolVersions;
-    return { ...hello, protocolVersions: { oldest, current: oldest } };
   }
 }
 

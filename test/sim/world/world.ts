@@ -89,7 +89,6 @@ const recordsMax = 11;
 /** The number of machines in addition to the founders, for clusters whose members change. */
 const spareCount = 6;
 const goneStartsOneIn = 4;
-const upgradeStepMs = 500;
 /** In a cluster without faults, the leader learns within this time that a client has left. */
 const cancelMicrosMax = 2_000_000;
 const givesNoError = 'a healthy cluster gives no error';
@@ -244,7 +243,6 @@ export class World {
     this.#watchFaults();
     this.sickParts?.start();
     this.applications?.start();
-    if (this.profile.upgradeAtMs > 0) this.#upgradeLater();
   }
 
   /** Whether the cluster has been healthy for a few seconds. */
@@ -326,16 +324,6 @@ export class World {
       if (!hasDiverged) continue;
       check(this.corruptedIds.has(nodeId), 'only a wrong replica is outvoted', describe);
       check(!ready, 'a diverged node runs no commands', describe);
-    }
-  }
-
-  /** Reconnects one node after another, so that its peers learn of its new protocol version. */
-  #upgradeLater(): void {
-    for (const { nodeId } of this.nodes) {
-      this.scheduler.after((this.profile.upgradeAtMs + nodeId * upgradeStepMs) * 1_000, () => {
-        this.#trace?.tell(`node ${nodeId} announces the current protocol`);
-        for (const peer of this.nodes) this.network.reset(peer.nodeId, nodeId);
-      });
     }
   }
 

@@ -5,8 +5,6 @@ import { TestAuthority } from '../../harness/certificates.ts';
 import { askOnce } from '../../harness/connection.ts';
 import { findFreePort } from '../../harness/free-port.ts';
 import { NodeGroup } from '../../harness/node-group.ts';
-import { repositoryFolder } from '../../harness/product.ts';
-import { buildRelease, lacksRelease } from '../../harness/release-build.ts';
 import { runFencepost } from '../../harness/run-command.ts';
 import { startServer } from '../../harness/server-process.ts';
 
@@ -100,35 +98,3 @@ test('a Redlock port that equals the client port is rejected', async () => {
   const starting = startServer({ port, args: ['--redlock-port', `${port}`] });
   await expect(starting).rejects.toThrow('is the same as --port');
 });
-
-test.skipIf(lacksRelease('19817d46'))(
-  'a leader of 0.5.0 makes the port fail with its cause, until the upgrade is complete',
-  { tags: 'nightly', timeout: 600_000 },
-  async () => {
-    const group = await NodeGroup.start({
-      build: await buildRelease('19817d46'),
-      partitionCount: 1,
-    });
-    onTestFinished(() => group.stop());
-    group.useBuild(repositoryFolder());
-    const upgrade = async (id: number) => {
-      await group.end(id, 'SIGTERM');
-      await group.start(id, [
-        ...group.foundingFlags(id),
-        '--redlock-port',
-        `${group.sparePortOf(id)}`,
-      ]);
-      await expect.poll(async () => (await group.runClusterCommand(id, 'status')).code).toBe(0);
-    };
-    for (const id of [1, 2]) await upgrade(id);
-    await expect.poll(() => group.ask(1, 'FENCEPOST', 'TRANSFER', 'ALL', '3')).toBe('OK');
-    expect(String(await askPort(group, 1, ...setNx('report')))).toContain('runs Fencepost 0.5.0');
-    expect((await group.runClusterCommand(1, 'status')).stdout).toContain('list lacks node 3');
-    await expect.poll(() => group.ask(1, 'FENCEPOST', 'TRANSFER', 'ALL', '1')).toBe('OK');
-    await expect
-      .poll(() => listClientPorts(group))
-      .toContain('start every node with --redlock-port');
-    await upgrade(3);
-    expect(await askList(group, ...setNx('report'))).toEqual(['OK', 'OK', 'OK']);
-  },
-);

@@ -6,7 +6,7 @@ import { expect, onTestFinished, test } from 'vitest';
 import { elapse, monotonicMs } from '../../harness/elapse.ts';
 import { blocksOf, printedCommands } from '../../harness/manual.ts';
 import { commandIn, repositoryFolder } from '../../harness/product.ts';
-import { buildRelease, lacksRelease, lastNpmRelease } from '../../harness/release-build.ts';
+import { buildRelease, lacksRelease, lastRelease } from '../../harness/release-build.ts';
 import { lacks } from '../../harness/requirements.ts';
 import { RunningProcess } from '../../harness/running-process.ts';
 import { startServer } from '../../harness/server-process.ts';
@@ -131,7 +131,7 @@ async function startSingle(site: Site, build: string): Promise<RunningProcess> {
   return server;
 }
 
-test.skipIf(process.platform !== 'linux' || lacks('redis') || lacksRelease(lastNpmRelease))(
+test.skipIf(process.platform !== 'linux' || lacks('redis') || lacksRelease(lastRelease))(
   'an application runs through its migration, an upgrade, grow, TLS and users',
   { timeout: 900_000 },
   async () => {
@@ -153,7 +153,7 @@ test.skipIf(process.platform !== 'linux' || lacks('redis') || lacksRelease(lastN
     const password = 'a $ecret|&';
     await site.paste(blocksOf(1).join(''));
     site.write('fencepost/password', `${password}\n`);
-    const old = await startSingle(site, await buildRelease(lastNpmRelease));
+    const old = await startSingle(site, await buildRelease(lastRelease));
     const oldUrl = site.here(`redis://:${encodeURIComponent(password)}@10.0.0.1:7379`);
     const REDIS_URL = await migrate(site, application, oldUrl);
     const single = await restart(() => old.end('SIGTERM').then(() => startSingle(site, root)));

@@ -1,11 +1,15 @@
 import { afterAll, beforeAll, describe, expect, onTestFinished, test } from 'vitest';
 import { parse } from 'yaml';
-import { protocolVersions } from '../../../src/base/versions.ts';
-import { blocksByHand, blocksOf, blockWith, oldBlocksOf } from '../../harness/manual.ts';
+import { fencepostVersion } from '../../../src/telemetry/version.ts';
+import { blocksOf, blockWith, oldBlocksOf } from '../../harness/manual.ts';
 import { repositoryFolder } from '../../harness/product.ts';
-import { buildRelease, lacksRelease, type Release } from '../../harness/release-build.ts';
+import {
+  buildRelease,
+  lacksRelease,
+  lastRelease,
+  lastReleaseVersion,
+} from '../../harness/release-build.ts';
 import { Site } from '../../harness/site.ts';
-import { findDifferences } from './production-folder.ts';
 
 /* Pastes docs/operate/production.md, and checks what its installers and the other guides refuse. */
 
@@ -13,9 +17,6 @@ const isLinux = process.platform === 'linux';
 const slow = { timeout: 600_000 };
 const setup = blocksOf('Change the cluster').join('');
 const untilOk = 'fencepost cluster status --wait';
-const loadUsers = () => oldBlocksOf('Change the users', 'users').join('');
-const backToNpm = blockWith('--force ./fencepost-0.6.0.tgz', '../../CHANGELOG');
-const downgrade = backToNpm.replace('0.6.0', '0.5.0');
 const addSetting = `echo 'maxclients 999' >> fencepost/fencepost.conf; ${setup}`;
 
 /** Returns the process ID, the program and the installed files of node 1. */
@@ -131,115 +132,37 @@ test.skipIf(!isLinux)('a cluster of one gets two more nodes', slow, async () => 
   expect(await site.asAdmin(untilOk)).toContain(' 1/2/3\n');
 });
 
-test.skipIf(!isLinux || lacksRelease('19817d46'))(
-  'the installers upgrade a cluster from the guide of 0.5.0, undo no change, and allow a way back',
+test.skipIf(!isLinux || lacksRelease(lastRelease))(
+  'the guide upgrades the last release, leads back with its installers, and upgrades again',
   slow,
   async () => {
     const site = await Site.create();
     onTestFinished(() => site.remove());
-    site.write('fencepost-0.5.0.tgz', await buildRelease('19817d46'));
-    const [copy = '', ...install] = blocksByHand(2);
-    await site.paste(blocksByHand(1).join('') + copy);
-    const secret = 'a secret that only the nodes have';
-    for (const id of [1, 2, 3]) {
-      const own = install.join('').replace(/^id=.*/m, `id=${id} address=10.0.0.${id}`);
-      await site.on(id, `echo ${secret} > fencepost/cluster-secret\n${own}`);
-    }
-    await site.paste(blocksByHand(3).join(''));
-    await site.asAdmin(`fencepost call ACL SETUSER app resetpass '>new' '~a"\\*'`);
-    site.write('app.password', 'new\n');
-    await expect(site.asAdmin(loadUsers())).rejects.toThrow('lacks the password');
-    const snapshot = 'fencepost call ACL LIST; fencepost call KLOCK kept me 3600000';
-    const before = await site.asAdmin(snapshot);
-    // The new command can still sort the old cluster's locks.
-    const list = 'fencepost call KLOCK kept rival 1000; fencepost locks --sort refusals --json';
-    expect(await site.asAdmin(list)).toMatch(/"refusals": ?1\b/);
-
-    site.writeArchive(repositoryFolder());
-    const step = (name: number | string) => site.paste(blocksOf(name, 'upgrade').join(''));
-    await site.paste(blockWith('ACL LIST', '../../CHANGELOG'));
-    for (const name of [1, 2]) await step(name);
-    await expectRefusal(site, () => step(3), 'cluster-secret differs');
-    site.write('fencepost/cluster-secret', `${secret}\n`);
-    await site.on(3, 'systemctl stop');
-    await expectRefusal(site, () => step(3), 'is unreachable or not ready');
-    await site.on(3, 'systemctl start');
-    await site.asAdmin(untilOk);
-    await site.paste('scp fencepost-*.tar.gz 10.0.0.1:');
-    await site.on(1, blocksOf('Without the installer', 'upgrade').join(''));
-    await expectNodes(site, 2);
-    await site.on(1, downgrade);
-    await expectNodes(site, 3);
-    for (const name of [3, 4]) await step(name);
-    expect(await step(5)).toContain('matches this folder');
-    await expect
-      .poll(() => site.asAdmin('fencepost call INFO'))
-      .toContain(`protocol_version:${protocolVersions.current}`);
-    await site.install(blockWith('--renew', 'tls'));
-    await site.asAdmin(loadUsers());
-    expect(await site.asAdmin(snapshot)).toBe(before);
-    await expectDowngrade(site);
-  },
-);
-
-test.skipIf(!isLinux || lacksRelease('c1d39984'))(
-  'the folder of 0.6.0 takes a new version and a new password at once, and the nodes can go back',
-  slow,
-  async () => {
-    const site = await Site.create();
-    onTestFinished(() => site.remove());
-    const build = await buildRelease('c1d39984');
-    site.write('fencepost-0.6.0.tgz', build);
-    await setUpWith(site, 'c1d39984');
-    const hold = () => site.asAdmin('fencepost call KLOCK kept me 3600000');
-    const token = await hold();
-    expect(() => site.read('history.json')).toThrow('ENOENT');
-    site.writeArchive(repositoryFolder());
-    await site.paste(
-      'sed -i "s/$(cat app.password)/new/" fencepost/users.acl; echo new > app.password',
-    );
-    expect(await site.install(setup)).toContain("change user 'app': done");
-    expect(await findDifferences(site)).toEqual([]);
-    expect(await hold()).toBe(token);
-    for (const id of [1, 2, 3]) {
-      await site.paste(`scp fencepost-0.6.0.tgz 10.0.0.${id}:`);
-      await site.on(id, backToNpm);
-      await expectNodes(site, id, / 0\.6\.0$/gm);
-    }
-    expect(await hold()).toBe(token);
-  },
-);
-
-test.skipIf(!isLinux || lacksRelease('73dafd8b'))(
-  'the guide upgrades the folder of 0.9.0, leads back with its installers, and upgrades again',
-  slow,
-  async () => {
-    const site = await Site.create();
-    onTestFinished(() => site.remove());
-    site.writeArchive(await buildRelease('73dafd8b'), '0.9.0');
-    await setUpWith(site, '73dafd8b');
+    const old = await buildRelease(lastRelease);
+    site.writeArchive(old, lastReleaseVersion);
+    await setUpWithLastRelease(site, old);
     const hold = () => site.asAdmin('fencepost call KLOCK kept me 3600000');
     const token = await hold();
     const guide = [2, 3, 4, 5].flatMap((step) => blocksOf(step, 'upgrade')).join('');
-    for (const [commands, version] of [
-      [guide, / 0\.10\.0$/gm],
-      [withOldCommand(guide), / 0\.9\.0$/gm],
-      [guide, / 0\.10\.0$/gm],
+    for (const [commands, build, version] of [
+      [guide, repositoryFolder(), fencepostVersion],
+      [withOldCommand(guide), old, lastReleaseVersion],
+      [guide, repositoryFolder(), fencepostVersion],
     ] as const) {
+      site.writeArchive(build, version);
       await site.asAdmin(untilOk);
       expect(await site.paste(commands)).toContain('matches this folder');
-      await expectNodes(site, 3, version);
+      await expectVersion(site, version);
       expect(await hold()).toBe(token);
     }
   },
 );
 
-/** Creates a cluster with a release's command, by the production guide of 0.6.0. */
-async function setUpWith(site: Site, release: Release): Promise<void> {
-  const build = await buildRelease(release);
+/** Creates a cluster with the last release's command, by its own production guide. */
+async function setUpWithLastRelease(site: Site, build: string): Promise<void> {
   await site.paste(`mkdir old; cp -r ${build}/bin ${build}/dist ${build}/package.json old
     ln -s '${repositoryFolder()}/node_modules' old
-    git -C '${repositoryFolder()}' archive ${release} deploy | tar -x -C old`);
+    git -C '${repositoryFolder()}' archive ${lastRelease} deploy | tar -x -C old`);
   for (const step of ['1. ', '2. ', '3. ']) {
     await site.paste(withOldCommand(oldBlocksOf(step, 'production').join('')));
   }
@@ -249,27 +172,8 @@ function withOldCommand(commands: string): string {
   return commands.replace(/^fencepost /gm, 'node old/bin/fencepost.js ');
 }
 
-async function expectNodes(site: Site, count: number, version = / 0\.5\.0$/gm): Promise<void> {
-  await site.asAdmin(untilOk);
-  const nodes = async () => (await site.asAdmin(untilOk)).match(version);
-  await expect.poll(nodes).toHaveLength(count);
-}
-
-/** The backup is from this version, and has a password that is then retired. */
-async function expectDowngrade(site: Site): Promise<void> {
-  await site.asAdmin(blocksOf('Back up', 'backup').join(''));
-  await site.asAdmin(`mv app.password old.password; echo newer > app.password
-    sed -i -E '/^user app /s/#[0-9a-f]+/>newer/' fencepost/users.acl
-    ${loadUsers()}`);
-  const [copy = '', stop = '', restore = ''] = oldBlocksOf('Restore a backup', 'backup');
-  await site.paste(copy);
-  for (const id of [1, 2, 3]) await site.on(id, stop);
-  await site.on(1, restore);
-  for (const id of [1, 2, 3]) await site.on(id, downgrade);
-  await expectNodes(site, 3);
-  const read = (file: string) =>
-    site.asAdmin(`fencepost call --user app --requirepass-file ${file} PING`);
-  expect(await read('app.password')).toContain('PONG');
-  await expect(read('old.password')).rejects.toThrow('WRONGPASS');
-  expect(await site.asAdmin('fencepost call GET kept')).toContain('me');
+async function expectVersion(site: Site, version: string): Promise<void> {
+  const lines = async () => (await site.asAdmin(untilOk)).split('\n');
+  const nodes = async () => (await lines()).filter((line) => line.endsWith(` ${version}`));
+  await expect.poll(nodes).toHaveLength(3);
 }

@@ -1,20 +1,25 @@
 import { expect, onTestFinished, test } from 'vitest';
+import { fencepostVersion } from '../../../src/telemetry/version.ts';
 import { blocksOf } from '../../harness/manual.ts';
-import { buildRelease, lacksRelease } from '../../harness/release-build.ts';
+import { repositoryFolder } from '../../harness/product.ts';
+import {
+  buildRelease,
+  lacksRelease,
+  lastRelease,
+  lastReleaseVersion,
+} from '../../harness/release-build.ts';
 import { Site } from '../../harness/site.ts';
 import { changeAndRestart, open, unpack } from '../../store/release-checks.ts';
 
 /* The guides' steps for a single server. production.nightly.test.ts has those for a cluster. */
 
-/** 0.9.0, to which the guide downgrades. */
-const release = '73dafd8b';
 const slow = { timeout: 600_000 };
 const nightly = { ...slow, tags: 'nightly' };
-const cannotRun = process.platform !== 'linux' || lacksRelease(release);
+const cannotRun = process.platform !== 'linux' || lacksRelease(lastRelease);
 
-test.skipIf(cannotRun)('0.9.0 opens a folder of this version', nightly, async () => {
+test.skipIf(cannotRun)('the last release opens a folder of this version', nightly, async () => {
   const sample = {
-    release,
+    release: lastRelease,
     nodeCount: 1,
     partitionCount: 4,
     signal: 'SIGTERM',
@@ -23,7 +28,7 @@ test.skipIf(cannotRun)('0.9.0 opens a folder of this version', nightly, async ()
   await open(stored);
   const changed = await changeAndRestart(stored);
   await changed.site.endAll('SIGTERM');
-  changed.site.useBuild(await buildRelease(release));
+  changed.site.useBuild(await buildRelease(lastRelease));
   await open(changed);
 });
 
@@ -33,7 +38,6 @@ test.skipIf(cannotRun)(
   async () => {
     const site = await Site.create();
     onTestFinished(() => site.remove());
-    site.writeArchive(await buildRelease(release), '0.9.0');
     await site.paste('scp fencepost-*gz 10.0.0.1:');
     const paste = (heading: string, page: string) =>
       site.on(1, blocksOf(heading, page).join('').replace('--wait 30s', '--wait 1s'));
@@ -42,7 +46,7 @@ test.skipIf(cannotRun)(
       expect.poll(() => run('call INFO')).toContain(`fencepost_version:${version}`);
     await site.on(1, 'echo FENCEPOST_HOST=10.0.0.1 > /etc/fencepost.env');
     await paste('As a systemd service', 'deploy');
-    await expectVersion('0.10.0');
+    await expectVersion(fencepostVersion);
     await run('call KLOCK kept me 3600000');
     await run('backup locks.backup');
     await run('call DEL kept');
@@ -53,11 +57,15 @@ test.skipIf(cannotRun)(
     const state = () => Promise.all(['call ACL LIST', 'call KEXTEND kept me 3600000'].map(run));
     const before = await state();
     const upgrade = blocksOf('Without the installer', 'upgrade').join('');
-    await site.on(1, upgrade.replaceAll('0.10.0', '0.9.0'));
-    await expectVersion('0.9.0');
-    expect(await state()).toEqual(before);
-    await site.on(1, upgrade);
-    await expectVersion('0.10.0');
-    expect(await state()).toEqual(before);
+    for (const [build, version] of [
+      [await buildRelease(lastRelease), lastReleaseVersion],
+      [repositoryFolder(), fencepostVersion],
+    ] as const) {
+      site.writeArchive(build, version);
+      await site.paste('scp fencepost-*gz 10.0.0.1:');
+      await site.on(1, upgrade.replaceAll(fencepostVersion, version));
+      await expectVersion(version);
+      expect(await state()).toEqual(before);
+    }
   },
 );

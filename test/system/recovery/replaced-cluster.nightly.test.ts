@@ -3,8 +3,6 @@ import { join } from 'node:path';
 import { expect, onTestFinished, test } from 'vitest';
 import { type ClusterStatus, clusterStatusOf } from '../../../src/inspection/cluster-status.ts';
 import { NodeGroup } from '../../harness/node-group.ts';
-import { repositoryFolder } from '../../harness/product.ts';
-import { buildRelease, lacksRelease } from '../../harness/release-build.ts';
 import { runFencepost } from '../../harness/run-command.ts';
 
 const patient = { timeout: 60_000, interval: 200 };
@@ -36,28 +34,6 @@ test('a node that has copied the restored data stops old nodes, also alone', slo
   group.launch(2, []);
   await expectDead(group, [3]);
 });
-
-// 0.7.0 is the last release whose nodes don't mark themselves as superseded.
-test.skipIf(lacksRelease('61daf2e3')).each([[[1]], [[1, 4]]])(
-  'each of the nodes %j names the old nodes of 0.7.0',
-  slow,
-  async (ids) => {
-    const release = await buildRelease('61daf2e3');
-    const group = await startOldCluster(release);
-    await group.addPlace(4);
-    group.useBuild(repositoryFolder());
-    await restore(group, ids);
-    group.useBuild(release);
-    const old = [2, 3].map((id) => group.launch(id, []));
-    const oldNodes = [2, 3].map((id) => `127.0.0.1:${group.place(id).peerPort}`).sort();
-    const state = expect.stringMatching(`^degraded: .*still running at ${oldNodes.join(' and ')}`);
-    for (const id of ids) {
-      await expect.poll(() => statusOf(group, id), patient).toMatchObject({ oldNodes, state });
-    }
-    await expect.poll(() => old.some(({ isRunning }) => isRunning), patient).toBe(false);
-    for (const { output } of old) expect(output).toContain('#old-machines-return');
-  },
-);
 
 async function startOldCluster(build?: string): Promise<NodeGroup> {
   const group = await NodeGroup.start({ partitionCount: 1, build });

@@ -1,8 +1,8 @@
 import { expect, test } from 'vitest';
 import { type TooSlow, untilInTime } from '../../harness/in-time.ts';
 import { repositoryFolder } from '../../harness/product.ts';
-import { buildRelease, lacksRelease, lastRelease } from '../../harness/release-build.ts';
-import { expectContents, open, type Stored, unpack } from '../../store/release-checks.ts';
+import { buildRelease, lacksRelease } from '../../harness/release-build.ts';
+import { expectContents, type Stored, unpack } from '../../store/release-checks.ts';
 import { day, type Sample, samples } from '../../store/release-samples.ts';
 import { settleMsMax } from '../../store/stored-site.ts';
 
@@ -11,14 +11,6 @@ const options = { timeout: 300_000, skip: lacksRelease('ca9a0cd4') };
 const clusters = samples.filter(
   ({ release, nodeCount, signal }) =>
     ['ca9a0cd4', '16c10793'].includes(release) && nodeCount === 3 && signal === 'SIGKILL',
-);
-
-/** ca9a0cd4 has another handshake, so its nodes and this build can't tell each other why. */
-const refusedClusters = samples.filter(
-  ({ release, nodeCount, signal }) =>
-    !['ca9a0cd4', '19817d46', 'c1d39984', '61daf2e3', '79c9d585', lastRelease].includes(release) &&
-    nodeCount === 3 &&
-    signal === 'SIGKILL',
 );
 
 test.for(clusters)(
@@ -43,22 +35,6 @@ test.for(clusters)(
     expect(owner).toBe('owner');
     for (const id of site.ids)
       expect(site.group.server(id).output).not.toMatch(/not usable|damaged/);
-  },
-);
-
-test.for(refusedClusters)(
-  'a node among those of $release says what to do',
-  options,
-  async (sample) => {
-    const stored = await startWith(sample);
-    const { site } = stored;
-    site.useBuild(repositoryFolder());
-    await site.group.end(2, 'SIGTERM');
-    await site.start(2);
-    const advice = 'Upgrade all nodes to 0.5.0 first, or stop all nodes once';
-    await expect.poll(() => site.group.server(2).output).toContain(advice);
-    await site.endAll('SIGTERM');
-    await open(stored);
   },
 );
 

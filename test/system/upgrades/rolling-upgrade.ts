@@ -1,5 +1,5 @@
 import { rm } from 'node:fs/promises';
-import { expect, onTestFinished, type TestContext } from 'vitest';
+import { expect, onTestFinished } from 'vitest';
 import { limits } from '../../../src/base/limits.ts';
 import { protocolVersions } from '../../../src/base/versions.ts';
 import type { PlainReply } from '../../harness/connection.ts';
@@ -8,12 +8,7 @@ import { eventually } from '../../harness/eventually.ts';
 import { NodeGroup } from '../../harness/node-group.ts';
 import { repositoryFolder } from '../../harness/product.ts';
 import { patientUnlessTimed } from '../../harness/real-time.ts';
-import {
-  buildRelease,
-  lacksRelease,
-  lastRelease,
-  type Release,
-} from '../../harness/release-build.ts';
+import { buildRelease, lastRelease } from '../../harness/release-build.ts';
 import { ListLocks, listVoteRecords, uniqueOwners } from '../list-locks.ts';
 import { MixedLoad } from '../mixed-load.ts';
 import { restartWithChangedLock } from '../recovery/changed-log.ts';
@@ -21,48 +16,14 @@ import { restartWithChangedLock } from '../recovery/changed-log.ts';
 const ids = [1, 2, 3];
 const settleMsMax = 60_000;
 
-/** A release that a cluster goes through, and the protocol version that it has afterwards. */
-interface Step {
-  readonly release: Release;
-  readonly protocolVersion: number;
-}
-
-const lastStep: Step = { release: lastRelease, protocolVersion: 16 };
-const lastTwo: readonly Step[] = [{ release: '19817d46', protocolVersion: 15 }, lastStep];
-const lastThree: readonly Step[] = [{ release: '70d69a75', protocolVersion: 14 }, ...lastTwo];
-
-/** The releases between each release and this build; see docs/operate/upgrade.md. */
-const stepsFrom = {
-  '16c10793': [{ release: '08eebd17', protocolVersion: 12 }, ...lastThree],
-  '08eebd17': lastThree,
-  cbe0c65c: lastThree,
-  '70d69a75': lastTwo,
-  '19817d46': [lastStep],
-  c1d39984: [lastStep],
-  '61daf2e3': [lastStep],
-  '79c9d585': [lastStep],
-  '73dafd8b': [],
-} satisfies Partial<Record<Release, readonly Step[]>>;
-
 /**
- * Replaces the nodes of a release one by one under load, which must cause no client error and no
- * report of different data. An older cluster first goes through the last release.
+ * Replaces the nodes of the last release one by one under load, which must cause no client error
+ * and no report of different data.
  */
-export async function upgradeUnderLoad(
-  release: keyof typeof stepsFrom,
-  { skip }: TestContext,
-): Promise<void> {
-  skip(lacksRelease(release));
+export async function upgradeUnderLoad(): Promise<void> {
   const oldBuild = await buildRelease(lastRelease);
-  const { group, load, stored } = await startUnderLoad(release);
-  // The first release with votes stored them in another form, which must survive both upgrades.
-  const earlyVotes = release === 'cbe0c65c' ? await VoteChecks.start(group, release) : undefined;
-  for (const step of stepsFrom[release]) {
-    const build = await buildRelease(step.release);
-    for (const id of ids) await restart(group, load, { id, build, isOld: step !== lastStep });
-    await awaitVersion(group, step.protocolVersion);
-  }
-  const votes = earlyVotes ?? (await VoteChecks.start(group, lastRelease));
+  const { group, load, stored } = await startUnderLoad(oldBuild);
+  const votes = await VoteChecks.start(group);
 
   for (const id of [1, 2]) {
     await restart(group, load, { id, build: repositoryFolder() });
@@ -72,7 +33,7 @@ export async function upgradeUnderLoad(
       expect(await readLastingData(group, leader)).toEqual(stored);
       await votes.checkLeader();
     }
-    for (const each of ids) expect(await versionOf(group, each)).toBe(lastStep.protocolVersion);
+    for (const each of ids) expect(await versionOf(group, each)).toBe(protocolVersions.oldest);
   }
   // Nodes 1 and 2 compare the entries of an old leader.
   await awaitComparisons(group, load);
@@ -115,9 +76,9 @@ export async function upgradeUnderLoad(
   await expect.poll(() => statusOf(group, 1), { timeout: settleMsMax }).toMatch(differenceReport);
 }
 
-async function startUnderLoad(release: Release) {
+async function startUnderLoad(build: string) {
   const group = await NodeGroup.start({
-    build: await buildRelease(release),
+    build,
     partitionCount: 2,
     args: ['--command-time-limit', '1000'],
     env: { FENCEPOST_UNIQUE_OWNERS: uniqueOwners, ...patientUnlessTimed },
@@ -128,10 +89,7 @@ async function startUnderLoad(release: Release) {
     await Promise.all([load.stop(), group.stop()]);
   });
   const stored = await storeLastingData(group);
-  await load.attach(
-    ids.map((id) => group.portOf(id)),
-    { isOld: release !== lastRelease },
-  );
+  await load.attach(ids.map((id) => group.portOf(id)));
   await load.progress();
   return { group, load, stored };
 }
@@ -153,13 +111,12 @@ class VoteChecks {
     this.#group = group;
   }
 
-  static async start(group: NodeGroup, release: Release): Promise<VoteChecks> {
+  static async start(group: NodeGroup): Promise<VoteChecks> {
     const checks = new VoteChecks(group);
     for (let at = 0; at < leaderCount; at += 1) checks.#untouched.push(await checks.#acquire());
     checks.#latest = await checks.#acquire();
-    // Since 70d69a75, a string with a single vote needs no record.
-    const recordCount = release === 'cbe0c65c' ? 4 : 3;
-    expect(await listVoteRecords(group)).toHaveLength(recordCount * (leaderCount + 1));
+    // Of the four locks in each set, the string with a single vote needs no record.
+    expect(await listVoteRecords(group)).toHaveLength(3 * (leaderCount + 1));
     return checks;
   }
 
@@ -193,13 +150,11 @@ interface Restart {
   readonly id: number;
   readonly build: string;
   readonly losesData?: boolean;
-  /** Whether the build is a release before the last one. */
-  readonly isOld?: boolean;
 }
 
 /** Follows the steps in docs/operate/upgrade.md. The node restarts from a checkpoint and a log. */
 async function restart(group: NodeGroup, load: MixedLoad, step: Restart): Promise<void> {
-  const { id, build, losesData = false, isOld = false } = step;
+  const { id, build, losesData = false } = step;
   const { port, folder } = group.place(id);
   await writeCheckpoints(group, id);
   await load.detach([port]);
@@ -218,7 +173,7 @@ async function restart(group: NodeGroup, load: MixedLoad, step: Restart): Promis
   }
   // A node that can't read its folder would hide that by copying the data from the others.
   expect(started.output).not.toContain('the data folder is not usable');
-  await load.attach([port], { isOld });
+  await load.attach([port]);
   await load.progress();
 }
 
@@ -311,7 +266,7 @@ async function readLastingData(group: NodeGroup, id: number): Promise<readonly P
     ['LRANGE', 'lasting:list', '0', '-1'],
     ['SMEMBERS', 'lasting:set'],
     ['ZRANGE', 'lasting:zset', '0', '-1', 'WITHSCORES'],
-    // These change large values, which 16c10793 stored in another form.
+    // These change large values, whose elements are in rows of their own.
     ['ZINCRBY', 'lasting:queue', '1', 'name 7'],
     ['ZINCRBY', 'lasting:queue', '-1', 'name 7'],
     ['ZRANGE', 'lasting:queue', '0', '-1', 'WITHSCORES'],

@@ -7,25 +7,23 @@ import { CriticalSection } from '../../checker/critical-section.ts';
 import { elapse } from '../../harness/elapse.ts';
 import { NodeGroup } from '../../harness/node-group.ts';
 import { repositoryFolder } from '../../harness/product.ts';
-import { buildRelease, lacksRelease } from '../../harness/release-build.ts';
-
-/** The client of 0.8.0 blocks a connection for each waiter, and its nodes don't know `ASYNC`. */
-const releases = [
-  ['0.8.0', '79c9d585'],
-  ['0.9.0', '73dafd8b'],
-] as const;
+import {
+  buildRelease,
+  lacksRelease,
+  lastRelease,
+  lastReleaseVersion,
+} from '../../harness/release-build.ts';
 
 /** No lease expires during the test, so a lock that is left behind stops all its waiters. */
 const patient = { ttlMs: 600_000, waitMs: 600_000 };
 const names = ['a', 'b', 'c'];
 const callersPerName = 10;
 
-test.for(releases)(
-  'clients of %s and new ones share the same locks while their cluster is upgraded',
+test.skipIf(lacksRelease(lastRelease))(
+  'old and new clients share the same locks while their cluster is upgraded',
   { timeout: 900_000 },
-  async ([version, release], { skip }) => {
-    skip(lacksRelease(release));
-    const build = await buildRelease(release);
+  async () => {
+    const build = await buildRelease(lastRelease);
     const group = await NodeGroup.start({ build, partitionCount: 2 });
     onTestFinished(() => group.stop());
     const old = await import(pathToFileURL(join(build, 'dist/client/client.js')).href);
@@ -45,7 +43,7 @@ test.for(releases)(
 
     group.useBuild(repositoryFolder());
     for (const id of group.ids) {
-      expect(await versionOf(group, id)).toBe(version);
+      expect(await versionOf(group, id)).toBe(lastReleaseVersion);
       expect(await load.countWaiters()).toBeGreaterThan(callersPerName);
       await group.end(id, 'SIGTERM');
       await load.progress();
