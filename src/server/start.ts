@@ -7,6 +7,7 @@ import { FolderWatch } from '../node/folder-watch.ts';
 import { limitHeapGrowth } from '../node/memory.ts';
 import { createLoop, Node } from '../node/node.ts';
 import { allCommands } from '../policies/hooks.ts';
+import { makeContentPrivate } from '../store/private-folder.ts';
 import { AuditLog } from '../telemetry/audit-log.ts';
 import { BugLog } from '../telemetry/bug-log.ts';
 import { sampleMs } from '../telemetry/info.ts';
@@ -114,6 +115,7 @@ async function start(options: Opened): Promise<RunningServer> {
   const audit = auditFile === '' ? undefined : new AuditLog({ file: auditFile, log, statistics });
   const parts = { ...options, server, turn };
 
+  makeContentPrivate(config.text('dir'));
   const opened = await node.open(listenerOf(server, log, audit));
   const data = 'waiting' in opened ? await serveUntilJoined(opened, parts) : opened;
   recordMembership(config, log);

@@ -17,6 +17,7 @@ import {
   syncHandle,
   systemCode,
 } from './platform.ts';
+import { makePrivate } from './private-folder.ts';
 
 /* The store's ordered database, on LevelDB. */
 
@@ -54,6 +55,8 @@ export async function openLevelState(folder: string): Promise<StateBackend> {
   });
   try {
     await database.open();
+    // LevelDB lets every account read its files.
+    makePrivate(folder);
   } catch (error) {
     throw openError(error, folder);
   }

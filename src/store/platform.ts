@@ -98,7 +98,7 @@ export interface StoreTimers {
 }
 
 export const nodeDisk: Disk = {
-  openSync: (path, flags) => fs.openSync(path, flags),
+  openSync: (path, flags) => fs.openSync(path, flags, 0o600),
   openWriteThroughSync,
   closeSync: (file) => fs.closeSync(file),
   writeSync: (file, bytes, position) => fs.writeSync(file, bytes, 0, bytes.length, position),
