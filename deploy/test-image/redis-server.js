@@ -8,6 +8,7 @@ import { setTimeout as sleep } from 'node:timers/promises';
 import { quoteText } from '../../dist/base/lossless-text.js';
 import { reportFailure } from '../../dist/cli/exit-codes.js';
 import { serve } from '../../dist/cli/operate/serve.js';
+import { hidePasswords } from '../../dist/cli/process-title.js';
 import { sendCommand } from '../../dist/cli/send-command.js';
 import { Config, readSettings } from '../../dist/config/config.js';
 import { readConfigFile } from '../../dist/config/config-file.js';
@@ -15,6 +16,7 @@ import { findSetting } from '../../dist/config/config-table.js';
 
 const readyPollMs = 10;
 
+hidePasswords();
 // The server keeps running even if it can no longer write its log.
 process.stderr.on('error', () => {});
 process.exit(await main(process.argv.slice(2)).catch(reportFailure));

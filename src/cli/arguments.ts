@@ -12,7 +12,7 @@ import { writeError } from './exit-codes.ts';
  */
 export function restoreArguments(args: readonly string[]): readonly string[] {
   if (!args.some((arg) => arg.includes(REPLACEMENT))) return args;
-  const raw = readOwnArguments().slice(-args.length);
+  const raw = ownArguments.slice(-args.length);
   const isSame = args.every((arg, at) => raw[at]?.toString() === arg);
   return isSame ? raw.map(decodeText) : args;
 }
@@ -81,8 +81,11 @@ function unquote(text: string): string {
 function wasGivenExactly(text: string): boolean {
   // npx is a Node.js program too, and has already replaced the bytes.
   if (/^"?fencepost\b/.test(process.env.npm_lifecycle_script ?? '')) return false;
-  return readOwnArguments().some((raw) => decodeText(raw).endsWith(text));
+  return ownArguments.some((raw) => decodeText(raw).endsWith(text));
 }
+
+/** Read at once, because `hidePasswords` overwrites them. */
+const ownArguments = readOwnArguments();
 
 function readOwnArguments(): readonly Buffer[] {
   try {

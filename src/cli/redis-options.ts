@@ -81,7 +81,8 @@ function hasLongHelp(command: Command, args: readonly string[]): boolean {
 
 const UNSAFE_PASSWORD =
   "warning: using a password with '-a' or '-u' on the command line may not be safe, because " +
-  'other users can see it; use --requirepass-file or FENCEPOST_REQUIREPASS';
+  'other users can see it while the command starts; ' +
+  'use --requirepass-file or FENCEPOST_REQUIREPASS';
 
 /** In MySQL, `-p` is the password, and the errors of `--port` would quote it. */
 const NOT_A_PORT =
