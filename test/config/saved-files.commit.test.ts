@@ -214,13 +214,27 @@ describe('a configuration file', () => {
     ['FENCEPOST_REQUIREPASS', 'requirepass'],
     ['FENCEPOST_REQUIREPASS_FILE', 'requirepass'],
     ['FENCEPOST_ACLFILE', 'aclfile'],
-  ])('warns if an empty %s overrides %s', (variable, name) => {
+    ['FENCEPOST_CLUSTER_SECRET_FILE', 'cluster-secret-file'],
+  ])('refuses an empty %s that overrides %s', (variable, name) => {
     const environment = { [variable]: '' };
-    const { warnings } = settingsOf(`${name} x`, { environment });
-    expect(warnings).toEqual([
-      expect.stringContaining(`${variable} is empty and overrides '${name}'`),
-    ]);
+    expect(() => settingsOf(`${name} x`, { environment })).toThrow(
+      `${variable} is empty and overrides '${name}'`,
+    );
     expect(settingsOf('port 1', { environment }).warnings).toEqual([]);
+  });
+
+  test('refuses an empty flag that overrides the password of a variable', () => {
+    const environment = { FENCEPOST_REQUIREPASS: 'x' };
+    expect(() => settingsOf('', { flags: { requirepass: '' }, environment })).toThrow(
+      '--requirepass is empty and overrides FENCEPOST_REQUIREPASS',
+    );
+  });
+
+  test('only warns if an empty variable clears another setting', () => {
+    const { warnings } = settingsOf('guard-locks x', {
+      environment: { FENCEPOST_GUARD_LOCKS: '' },
+    });
+    expect(warnings).toEqual([expect.stringContaining("is empty and overrides 'guard-locks'")]);
   });
 });
 
