@@ -56,5 +56,5 @@ services:
 volumes: { node1: {}, node2: {}, node3: {} }
 
 secrets:
-  password: { file: password }
-  cluster-secret: { file: cluster-secret }
+  password: { file: secrets/password }
+  cluster-secret: { file: secrets/cluster-secret }

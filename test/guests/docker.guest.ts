@@ -64,7 +64,7 @@ test('the image builds, and its server becomes healthy', async () => {
     .poll(() => inClone('docker inspect -f {{.State.Health.Status}} fencepost'), rarely)
     .toBe('healthy\n');
   expect(await paste('call PING')).toContain('PONG');
-  const dashboard = 'curl -sSfL -u "default:$(cat deploy/password)" 127.0.0.1:8379';
+  const dashboard = 'curl -sSfL -u "default:$(cat deploy/secrets/password)" 127.0.0.1:8379';
   expect(await inClone(dashboard)).toContain('<html');
 });
 
@@ -111,7 +111,7 @@ test('Compose builds the image, and creates a cluster', async () => {
   // Each health check starts Node.js twice, so those of four containers would starve the guest.
   await inClone(`docker image rm fencepost
     sed -i '/^x-node:/a\\  healthcheck: { disable: true }' deploy/compose.yaml`);
-  await paste('deploy/cluster-secret');
+  await paste('deploy/secrets/cluster-secret');
   await waitForCluster();
   const limits = await inClone(`${compose} exec node1 cat /proc/1/limits`);
   expect(limits).toMatch(/open files +65536 +65536/);
@@ -152,7 +152,7 @@ function inClone(script: string, input = ''): Promise<string> {
 }
 
 function call(command: string): Promise<string> {
-  return inClone(`REDISCLI_AUTH=$(cat deploy/password) redis-cli -e -p 7379 ${command}`);
+  return inClone(`REDISCLI_AUTH=$(cat deploy/secrets/password) redis-cli -e -p 7379 ${command}`);
 }
 
 /** Returns the token of a new lock, which must follow the clock. */
@@ -183,7 +183,7 @@ async function expectClients(place: 'host' | 'container', replies: object): Prom
       -e PASSWORD -e REDLOCK -e NODES=node1:7379,node2:7379,node3:7379 fencepost`,
   }[place];
   const output = await inClone(
-    `export PASSWORD=$(cat deploy/password) REDLOCK=${list}
+    `export PASSWORD=$(cat deploy/secrets/password) REDLOCK=${list}
     ${node} --input-type=module - ${Object.keys(replies).join(' ')}`,
     readFileSync(new URL('docker-clients.js', import.meta.url), 'utf8'),
   );
