@@ -83,12 +83,15 @@ function redactHello(args: readonly ByteString[]): readonly ByteString[] {
   return redacted;
 }
 
-/** Masks the passwords in AUTH, HELLO … AUTH, CONFIG SET requirepass and the rules of users. */
+/** Masks the passwords in AUTH, HELLO … AUTH, CONFIG SET, CLIENT LIST and the rules of users. */
 export function redactPasswords(args: readonly ByteString[]): readonly ByteString[] {
   const name = asciiUpper(args[0] ?? '');
   if (name === 'AUTH') return args.map((arg, at) => (at === 0 ? arg : REDACTED));
   if (name === 'HELLO') return redactHello(args);
   if (name === 'ACL') return args.map((arg, at) => (at < 2 ? arg : REDACTED));
+  if (name === 'CLIENT' && asciiUpper(args[2] ?? '') === 'PASSWORD-HASH') {
+    return args.map((arg, at) => (at < 3 ? arg : REDACTED));
+  }
   if (name !== 'CONFIG' || asciiUpper(args[1] ?? '') !== 'SET') return args;
   const isSecret = (at: number) => at % 2 === 1 && asciiUpper(args[at - 1] ?? '') === 'REQUIREPASS';
   return args.map((arg, at) => (isSecret(at) ? REDACTED : arg));

@@ -11,6 +11,7 @@ import {
   userChanges,
 } from './differences.ts';
 import { refusal, withDraft } from './draft.ts';
+import { clientsLosingPassword } from './password-clients.ts';
 import { recordProgress } from './progress.ts';
 import type { ApplyFlags } from './setup-command.ts';
 import { type NodeReport, type NodeView, survey, withNode } from './survey.ts';
@@ -95,7 +96,11 @@ class Application {
       const planned = changes.map(({ summary, isForeign }) =>
         isForeign && !overwrite ? `can't ${summary}: ${foreignAdvice}` : `would ${summary}`,
       );
-      return { differences: [...planned, ...others], progress: isStuck ? 'stuck' : 'previewed' };
+      const clients = await clientsLosingPassword(target, changes);
+      return {
+        differences: [...planned, ...clients, ...others],
+        progress: isStuck ? 'stuck' : 'previewed',
+      };
     }
     await withDraft(this.#folder, (draft) => recordProgress(draft, target, node));
     const differences: string[] = [];
@@ -121,7 +126,11 @@ class Application {
   }
 
   /** @returns the error, if the change fails */
-  async #make({ summary, command }: Change, { member }: NodeReport): Promise<string | undefined> {
+  async #make(change: Change, { member }: NodeReport): Promise<string | undefined> {
+    const { summary, command } = change;
+    for (const line of await clientsLosingPassword(this.#target, [change])) {
+      process.stdout.write(`${line}\n`);
+    }
     try {
       const timeoutMs = 1.5 * limits.clusterChangeMs;
       await withNode(this.#target, { member, timeoutMs }, (connection) => connection.send(command));

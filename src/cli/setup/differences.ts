@@ -20,6 +20,8 @@ export interface Change {
   readonly command: readonly string[];
   /** Whether no version of the folder explains the cluster's state; see `history.ts`. */
   readonly isForeign: boolean;
+  /** The hashes of the passwords that the user loses. */
+  readonly removedHashes?: readonly string[];
 }
 
 /** @param listed the lines of ACL LIST */
@@ -40,6 +42,7 @@ export function userChanges(
     .sort((one, other) => order(one) - order(other))
     .map((name) => {
       const words = rules.get(name)?.split(' ');
+      const kept = hashesIn(wanted.get(name));
       const verb = actual.has(name) ? 'change' : 'add';
       return {
         kind: 'user',
@@ -47,6 +50,7 @@ export function userChanges(
         summary: `${words ? verb : 'delete'} user ${quoted(name)}`,
         command: words ? ['ACL', 'SETUSER', name, 'reset', ...words] : ['ACL', 'DELUSER', name],
         isForeign: versions.every((version) => version.get(name) !== actual.get(name)),
+        removedHashes: hashesIn(actual.get(name)).filter((each) => !kept.includes(each)),
       };
     });
 }
@@ -63,6 +67,10 @@ export function remainingUsers(
     users: history.users.map((version) => [...settled, ...version.filter(differs)].sort()),
     adminPasswords: (names.has('admin') ? history : current).adminPasswords,
   };
+}
+
+function hashesIn(rules = ''): readonly string[] {
+  return rules.split(' ').flatMap((word) => (word.startsWith('#') ? word.slice(1) : []));
 }
 
 /** Sorts the passwords, whose order has no meaning. */

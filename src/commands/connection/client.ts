@@ -237,6 +237,7 @@ export const clientList: Command = {
       arguments: ['NORMAL', 'MASTER', 'REPLICA', 'PUBSUB'].map(word),
     },
     { name: 'client-id', type: 'integer', token: 'ID', optional: true, multiple: true },
+    { name: 'sha256', type: 'string', token: 'PASSWORD-HASH', optional: true },
   ],
   runs: 'session',
   execute: (context, args): Reply => {
@@ -251,6 +252,14 @@ export const clientList: Command = {
       const hasType = typeFilter(first);
       if (typeof hasType !== 'function') return hasType;
       return listClients(context, args, all.filter(hasType));
+    }
+    if (asciiUpper(option) === 'PASSWORD-HASH' && first !== undefined && values.length === 1) {
+      const hash = asciiLower(first);
+      return listClients(
+        context,
+        args,
+        all.filter(({ passwordHash }) => passwordHash === hash),
+      );
     }
     if (asciiUpper(option) !== 'ID' || first === undefined) return SYNTAX_ERROR;
     const ids = values.map(parseInteger);
