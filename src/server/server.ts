@@ -11,7 +11,7 @@ import type { AdminRequest, ClusterView } from '../commands/server/cluster-view.
 import { NOT_IN_CLUSTER, statusReply } from '../commands/server/fencepost.ts';
 import type { RedisMode } from '../commands/server/presentation.ts';
 import type { Users } from '../commands/users/users.ts';
-import type { Config } from '../config/config.ts';
+import { type Config, setFailure } from '../config/config.ts';
 import { findMatcher } from '../config/key-patterns.ts';
 import { SessionRegistry } from '../connection/session-registry.ts';
 import { Subscriptions } from '../connection/subscriptions.ts';
@@ -205,14 +205,23 @@ export class Server implements ServerPort {
   }
 
   #refusePassword(pairs: readonly (readonly [ByteString, ByteString])[]): ErrorReply | undefined {
-    const isSet = pairs.some(([name]) => /^requirepass$/i.test(name));
-    return isSet && this.users.ignoresRequired ? HAS_OWN_PASSWORD : undefined;
+    const [, password] = pairs.find(([name]) => /^requirepass$/i.test(name)) ?? [];
+    if (password === undefined) return undefined;
+    if (this.users.ignoresRequired) return HAS_OWN_PASSWORD;
+    const hasPeers = this.awaitsCluster || this.cluster.nodes().length > 1;
+    const isChanged = decodeText(password) !== this.settings.text('requirepass');
+    return hasPeers && isChanged ? CHANGES_ONE_NODE : undefined;
   }
 }
 
 const HAS_OWN_PASSWORD = error(
   "ERR CONFIG SET failed (possibly related to argument 'requirepass') - the user 'default' has " +
     'its own passwords on all nodes; change them with ACL SETUSER default',
+);
+
+const CHANGES_ONE_NODE = setFailure(
+  'requirepass',
+  "it would change only this node; change all nodes with ACL SETUSER default resetpass '>PASSWORD'",
 );
 
 /** Returns the error for commands that need data while the node has no cluster. */

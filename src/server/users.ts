@@ -9,8 +9,9 @@ import { decodeText, encodeText } from '../base/lossless-text.ts';
 import { decodeSavedText, placeOf } from '../base/saved-text.ts';
 import { createCommandTable } from '../commands/command.ts';
 import type { UsersFileState } from '../commands/server/cluster-view.ts';
-import { loadRequest } from '../commands/users/acl.ts';
-import { FIRST_USER } from '../commands/users/user.ts';
+import { changesRequest, loadRequest } from '../commands/users/acl.ts';
+import type { StartChange } from '../commands/users/start-changes.ts';
+import { FIRST_USER, sortedRulesOf } from '../commands/users/user.ts';
 import {
   type AclFile,
   parseAclLines,
@@ -25,6 +26,7 @@ import type { RunningNode } from '../node/node.ts';
 import type { Partition } from '../partition/partition.ts';
 import { allCommands } from '../policies/hooks.ts';
 import { replaceFile } from '../store/replace-file.ts';
+import type { UsersMemory } from './users-memory.ts';
 
 /**
  * Creates the users of a node, with those from the ACL file and the password of `requirepass`.
@@ -95,9 +97,11 @@ const watchMs = 500;
 
 /**
  * Follows the ACL file on disk. Until partition 0 has users, the file's users apply. After that,
- * only ACL LOAD applies the file, and the node reports a difference.
+ * only ACL LOAD or a start applies the file, and the node reports a difference.
  */
 export class UsersFileWatch {
+  /** Called when the file has new, valid content. */
+  onChange: () => void = () => undefined;
   readonly #users: Users;
   readonly #log: Logger;
   readonly #file: AclFile | undefined;
@@ -114,6 +118,12 @@ export class UsersFileWatch {
     this.#file =
       file && statSync(file.path, { throwIfNoEntry: false })?.isFIFO() ? undefined : file;
     this.#parsed = users.first;
+  }
+
+  /** The users in the file, unless it is unusable. An empty one is usually still being written. */
+  get users(): UserMap | undefined {
+    const parsed = this.#users.file && this.#parsed;
+    return parsed && hasUsers(parsed) ? parsed : undefined;
   }
 
   get state(): UsersFileState | undefined {
@@ -176,6 +186,7 @@ export class UsersFileWatch {
     }
     this.#parsed = parsed;
     this.#comparison = undefined;
+    this.onChange();
   }
 
   /** @param content the invalid content, which needn't be parsed again */
@@ -198,6 +209,8 @@ interface UsersAtStart {
   /** Whether the ACL file replaces the users that partition 0 has. */
   readonly loadsFile: boolean;
   readonly watch: UsersFileWatch;
+  /** Undefined for a node without a data folder, whose start changes no user. */
+  readonly memory?: UsersMemory;
   readonly log: Logger;
   /** Calls `action` after `ms`, but doesn't keep the process alive for it. */
   readonly after: (ms: number, action: () => void) => void;
@@ -215,16 +228,18 @@ export async function followUsers(
   const { server, registry } = services;
   const { users } = server;
   options.watch.readNow();
-  await waitForUsers(node, services, options, () => {
-    if (!options.loadsFile) warnOfDifferences(users, options.log);
-  });
+  const changes = new StartChanges(users, node, options);
+  await waitForUsers(node, services, options, changes);
   users.forgetChanges();
   // This can't wait in a queue, because another queue would run commands or send messages first.
   users.onChange = () => {
     for (const session of registry.all())
       if (users.isLoggedOut(session)) session.connection.revoke();
     users.forgetChanges();
+    changes.remember();
   };
+  options.watch.onChange = () => changes.remember();
+  users.onFileUsed = () => void options.watch.readNow();
   storeFirstUsers(users, node, options);
 }
 
@@ -237,7 +252,7 @@ async function waitForUsers(
   node: UsersNode,
   { server: { users }, registry, delay }: ConnectionServices,
   { after }: UsersAtStart,
-  onCurrent: () => void,
+  changes: StartChanges,
 ): Promise<void> {
   const [meta] = node.partitions;
   assert(meta !== undefined, 'a node has partition 0');
@@ -245,8 +260,10 @@ async function waitForUsers(
   let firstRevision = users.revision;
   await new Promise<void>((resolve) => {
     const cancelWait = delay(limits.usersWaitMs, () => {
+      if (users.isCurrent) return resolve();
       users.unapplied = followUnapplied(meta);
       users.follow(meta.keyspace.committed);
+      changes.anticipate();
       firstRevision = users.revision;
       resolve();
     });
@@ -260,13 +277,90 @@ async function waitForUsers(
           if (passwordHash === '' && users.revision !== firstRevision) connection.revoke();
         }
         users.isCurrent = true;
-        onCurrent();
-        cancelWait();
-        resolve();
+        changes.store(() => {
+          cancelWait();
+          resolve();
+        });
       });
     };
     ask();
   });
+}
+
+/** Applies the lines of the ACL file, and the `requirepass`, that changed before this start. */
+class StartChanges {
+  readonly #users: Users;
+  readonly #node: UsersNode;
+  readonly #options: UsersAtStart;
+  /** An edit after the start waits for the next one, even if this one takes long. */
+  readonly #file: UserMap | undefined;
+  #isDone = false;
+  #hasWarned = false;
+
+  constructor(users: Users, node: UsersNode, options: UsersAtStart) {
+    this.#users = users;
+    this.#node = node;
+    this.#options = options;
+    this.#file = options.watch.users;
+  }
+
+  /** Applies the changes to this node's clients, and returns them. */
+  anticipate(): readonly StartChange[] {
+    const changes = this.#options.memory?.findChanges(this.#file) ?? [];
+    this.#users.anticipate(changes);
+    return changes;
+  }
+
+  /** Has the leader store the changes. Tries again until it has, which is safe to repeat. */
+  store(done: () => void): void {
+    const { router } = this.#node;
+    const changes = this.anticipate();
+    const finish = (): void => {
+      this.#finish(changes);
+      done();
+    };
+    const retry = (): void => this.#options.after(retryMs, send);
+    const send = (): void =>
+      router.askMeta(changesRequest(changes), (reply) => {
+        if (reply.kind !== 'error') return router.catchUp(0, (late) => (late ? retry() : finish()));
+        if (reply.text.startsWith('ERR')) this.#warnOfRefusal(reply.text);
+        retry();
+      });
+    if (changes.length === 0) finish();
+    else send();
+  }
+
+  /** Until the changes are stored, the next start must find them again. */
+  remember(): void {
+    if (this.#isDone) this.#options.memory?.update(this.#options.watch.users);
+  }
+
+  #finish(changes: readonly StartChange[]): void {
+    const { memory, log, loadsFile } = this.#options;
+    const users = this.#users;
+    users.anticipate([]);
+    memory?.update(this.#file, changes);
+    this.#isDone = true;
+    this.remember();
+    const applied = changes.filter(({ name, user }) => {
+      const stored = users.findStored(name).user;
+      return (stored && sortedRulesOf(stored)) === (user && sortedRulesOf(user));
+    });
+    if (applied.length > 0) {
+      const names = applied.map(({ name }) => decodeText(name));
+      log.info({ users: names }, 'the cluster has the users that have changed before this start');
+    }
+    if (!loadsFile) warnOfDifferences(users, log);
+  }
+
+  #warnOfRefusal(reason: string): void {
+    if (this.#hasWarned) return;
+    this.#hasWarned = true;
+    const message =
+      'the changed users apply only on this node until the leader of partition 0 accepts them; ' +
+      'finish the upgrade, or run ACL LOAD';
+    this.#options.log.warn({ reason }, message);
+  }
 }
 
 /**
@@ -293,9 +387,15 @@ function changesUser(effect: Effect): boolean {
   return effect.kind === 'delete' && effect.db === userDb;
 }
 
-/** Redis reads the file at every start, so operators expect a restart to apply their changes. */
+/** Names the settings that a start has left unapplied, because they may be outdated. */
 function warnOfDifferences(users: Users, log: Logger): void {
   const { file, first } = users;
+  if (users.rejectsRequired) {
+    log.warn(
+      "requirepass is none of the stored passwords of the user 'default', which apply; " +
+        'see docs/operate/users.md#what-a-start-changes',
+    );
+  }
   if (file === undefined) return;
   if (!hasUsers(first)) {
     log.warn({ file: file.path }, 'the ACL file contains no users');
@@ -305,7 +405,7 @@ function warnOfDifferences(users: Users, log: Logger): void {
   log.warn(
     { file: file.path, users: differingNames.map((name) => decodeText(name)) },
     'the ACL file differs from the stored users, which apply. ACL LOAD on this node would ' +
-      "bring back the file's passwords; see docs/operate/users.md#change-the-users",
+      "bring back the file's passwords; see docs/operate/users.md#what-a-start-changes",
   );
 }
 

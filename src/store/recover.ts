@@ -237,6 +237,7 @@ export const folders = {
   log: (folder: string): string => path.join(folder, 'log'),
   state: (folder: string): string => path.join(folder, 'state'),
   identity: (folder: string): string => path.join(folder, 'identity'),
+  users: (folder: string): string => path.join(folder, 'last-users'),
 } as const;
 
 export type Damage =

@@ -97,7 +97,7 @@ test('a file that breaks during the first start is stored only after its repair'
   expect([users.areStored, passwords()]).toEqual([true, ['new']]);
 });
 
-test('a start replaces the stored users with those of the file only on request', async () => {
+test('a new node replaces the stored users with those of its file only on request', async () => {
   const { users, read, passwords, stateWith, start } = openNode();
   await start(false);
   stateWith(textOf('new'));

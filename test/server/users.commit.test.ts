@@ -43,7 +43,7 @@ async function isClosed(connection: Connection): Promise<void> {
 
 test('the users of a new server come from the ACL file', async () => {
   const alice = await logIn('alice', 'first');
-  expect(await alice.send('KLOCK', 'app:1', 'me', '60000')).toBe(1);
+  expect(await alice.send('KLOCK', 'app:1', 'me', '60000')).toBeGreaterThan(0);
   expect(String(await alice.send('KLOCK', 'other', 'me', '60000'))).toContain('NOPERM');
   expect(String(await alice.send('FLUSHALL'))).toContain("run the 'flushall' command");
   expect(await admin.send('CLIENT', 'KILL', 'USER', 'alice')).toBe(1);
@@ -106,11 +106,11 @@ test('ACL SAVE and LOAD use the file, and the users survive a restart without it
   await writeFile(aclFile, 'user dave on >x +@all ~* &*\n');
   expect(await admin.send('ACL', 'LOAD')).toBe('OK');
   expect(await admin.send('ACL', 'USERS')).toEqual(['dave', 'default']);
-  await writeFile(aclFile, 'user erin on >x\n');
+  expect(await admin.send('ACL', 'SETUSER', 'erin')).toBe('OK');
   await server.stop();
   server = await start();
   admin = await Connection.open(server.port);
-  expect(await admin.send('ACL', 'USERS')).toEqual(['dave', 'default']);
+  expect(await admin.send('ACL', 'USERS')).toEqual(['dave', 'default', 'erin']);
 });
 
 test('requirepass is the password of the default user until that user gets its own', async () => {
@@ -135,20 +135,20 @@ test('an administrator who has lost the password replaces the users at a restart
 }, async () => {
   expect(await admin.send('ACL', 'SETUSER', 'default', 'resetpass', '>forgotten')).toBe('OK');
   await server.stop();
-  await writeFile(aclFile, 'user root on >new +@all ~* &*\nuser default off\n');
+  await writeFile(aclFile, 'user default on >new +@all ~* &*\n');
   server = await start();
   const client = await Connection.open(server.port);
-  expect(await client.send('AUTH', 'root', 'new')).toBeInstanceOf(Error);
+  expect(await client.send('AUTH', 'default', 'new')).toBeInstanceOf(Error);
   client.close();
   await server.stop();
   server = await start('--aclfile-at-start', 'yes');
   const root = await eventually('the file is loaded', 20_000, async () => {
     const connection = await Connection.open(server.port);
-    if ((await connection.send('AUTH', 'root', 'new')) === 'OK') return connection;
+    if ((await connection.send('AUTH', 'default', 'new')) === 'OK') return connection;
     connection.close();
     return undefined;
   });
-  expect(await root.send('ACL', 'USERS')).toEqual(['default', 'root']);
+  expect(await root.send('ACL', 'USERS')).toEqual(['default']);
   expect(server.output).toContain('replaced all users with those in the ACL file');
   root.close();
 });

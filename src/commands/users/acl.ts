@@ -37,6 +37,7 @@ import {
 } from '../context.ts';
 import { categories, categoriesOf, commandsAndSubcommands } from './categories.ts';
 import { type Denial, permissionsOf } from './permissions.ts';
+import type { StartChange } from './start-changes.ts';
 import {
   changeUser,
   describeChannels,
@@ -285,11 +286,16 @@ const aclLoad: Command = {
       const reason = messageOf(failure);
       return error(`ERR Error loading ACLs, opening file '${file.path}': ${reason}`);
     }
+    context.server.users.onFileUsed();
     const users = parseFile(context, { text, path: file.path });
     return typeof users === 'string' ? invalidFile(users) : loadRequest(file.path, users);
   },
   execute: (context, [, , path = '', text = '', condition]): Reply => {
     const { server, keyspace } = context;
+    if (condition === 'CHANGES') {
+      const changed = server.users.latestWith(keyspace, JSON.parse(text));
+      return storeUsers(context, changed, server.users.latestStored(keyspace)) ?? OK;
+    }
     if (condition === 'NX' && server.users.areStoredIn(keyspace)) return OK;
     const users = parseFile(context, { text, path });
     if (typeof users === 'string') return invalidFile(users);
@@ -311,6 +317,14 @@ export function loadRequest(
 ): readonly ByteString[] {
   const text = describeUsers(users).join('\n');
   return ['ACL', 'LOAD', path, text, ...(condition === undefined ? [] : [condition])];
+}
+
+/**
+ * Returns the request with the changes of a node's start. A leader of 0.10.0 doesn't know the
+ * condition, but refuses the request, because JSON is no valid ACL file.
+ */
+export function changesRequest(changes: readonly StartChange[]): readonly ByteString[] {
+  return ['ACL', 'LOAD', '', JSON.stringify(changes), 'CHANGES'];
 }
 
 const NO_FILE = error(
@@ -386,6 +400,7 @@ const aclSave: Command = {
     if (file === undefined) return NO_FILE;
     try {
       file.write(`${describeUsers(all).join('\n')}\n`);
+      server.users.onFileUsed();
       return OK;
     } catch (failure) {
       server.log(3, `ACL SAVE failed: ${messageOf(failure)}`);

@@ -293,6 +293,11 @@ export function describeUser(user: User): ByteString {
   ].join(' ');
 }
 
+/** Like `describeUser`, for comparisons: the order of the passwords has no meaning. */
+export function sortedRulesOf(user: User): ByteString {
+  return describeUser({ ...user, passwords: user.passwords.toSorted() });
+}
+
 export function flagsOf({ isOn, noPassword }: User): readonly ByteString[] {
   return [isOn ? 'on' : 'off', ...(noPassword ? ['nopass'] : [])];
 }

@@ -4,9 +4,17 @@ import { limits } from '../../base/limits.ts';
 import type { CommittedState } from '../../keyspace/committed-state.ts';
 import type { Effect } from '../../keyspace/effect.ts';
 import type { Keyspace } from '../../keyspace/keyspace.ts';
-import { defaultUserName, NEVER } from '../../keyspace/lease.ts';
+import { defaultUserName, type Lease, NEVER } from '../../keyspace/lease.ts';
 import type { SessionPort } from '../context.ts';
 import { type Denial, Permissions, permissionsOf } from './permissions.ts';
+import {
+  afterChange,
+  loginsOf,
+  missingVersion,
+  retiredLoginDb,
+  retireLogins,
+  type StartChange,
+} from './start-changes.ts';
 import {
   changeUser,
   describeUser,
@@ -17,6 +25,7 @@ import {
   NEW_USER,
   type RuleContext,
   SYNTAX,
+  sortedRulesOf,
   UNKNOWN_COMMAND,
   type User,
 } from './user.ts';
@@ -78,12 +87,16 @@ export interface UsersOptions {
 
 export type UserMap = ReadonlyMap<ByteString, User>;
 
+/** The users of partition 0 as JSON, with their versions. */
+type StoredUsers = ReadonlyMap<ByteString, Pick<Lease, 'value' | 'token'>>;
+
 /**
  * All users, as this node knows them. The leader of partition 0 changes them (`acl.ts`), and every
  * node follows its replica. A client's commands are checked on the node that it is connected to.
  *
  * `requirepass` is the password of `default`, until a password for that user is set with ACL
- * SETUSER. Like other settings, it can differ between nodes.
+ * SETUSER. Like other settings, it can differ between nodes. After that, only a start with a
+ * changed value has an effect (`server/users-memory.ts`).
  */
 export class Users {
   readonly denials = new DenialLog();
@@ -91,6 +104,8 @@ export class Users {
   readonly file: AclFile | undefined;
   /** Called when partition 0 has new rules. `isLoggedOut` may then be true for some sessions. */
   onChange: () => void = () => undefined;
+  /** Called when a command has loaded or saved the ACL file. */
+  onFileUsed: () => void = () => undefined;
   /**
    * False while a starting node may lack changes, or all users. Then `default` seems to need no
    * password, so clients without one may only run a few commands.
@@ -100,8 +115,9 @@ export class Users {
   unapplied: () => readonly Effect[] = () => [];
   readonly #accounts = new Map<ByteString, MutableAccount>();
   readonly #changed = new Set<Account>();
-  /** The users of partition 0 as JSON. */
-  #stored: ReadonlyMap<ByteString, ByteString> = new Map();
+  #stored: StoredUsers = new Map();
+  #startChanges: readonly StartChange[] = [];
+  #replica: Pick<CommittedState, 'list'> | undefined;
   #first: UserMap = new Map([[defaultUserName, FIRST_USER]]);
   #requiredHash: ByteString = '';
   #closesChanged = false;
@@ -128,8 +144,19 @@ export class Users {
 
   /** Whether ACL SETUSER has set a password for `default`, so that `requirepass` has no effect. */
   get ignoresRequired(): boolean {
-    const text = this.#stored.get(defaultUserName);
-    return text !== undefined && !parseUser(text).noPassword;
+    return this.findStored(defaultUserName).user?.noPassword === false;
+  }
+
+  /** Whether `default` has passwords of its own, and `requirepass` is another one. */
+  get rejectsRequired(): boolean {
+    const { isOn, passwords } = this.findStored(defaultUserName).user ?? FIRST_USER;
+    const hash = this.#requiredHash;
+    return isOn && passwords.length > 0 && hash !== '' && !passwords.includes(hash);
+  }
+
+  /** The hash of `requirepass`; '' if there is none. */
+  get requiredHash(): ByteString {
+    return this.#requiredHash;
   }
 
   /** Whether partition 0 has users. Until then, those of `aclfile` apply. */
@@ -157,7 +184,7 @@ export class Users {
     const current = this.all;
     const rulesIn = (users: UserMap, name: ByteString): ByteString | undefined => {
       const user = users.get(name);
-      return user && describeUser({ ...user, passwords: user.passwords.toSorted() });
+      return user && sortedRulesOf(user);
     };
     const names = [...new Set([...ofFile.keys(), ...current.keys()])].sort();
     return names.filter((name) => rulesIn(ofFile, name) !== rulesIn(current, name));
@@ -165,6 +192,12 @@ export class Users {
 
   find(name: ByteString): Account | undefined {
     return this.#accounts.get(name);
+  }
+
+  /** Returns a user as partition 0 stores it, without `requirepass` and this start's changes. */
+  findStored(name: ByteString): { readonly user: User | undefined; readonly version: number } {
+    const lease = this.#stored.get(name);
+    return { user: lease && parseUser(lease.value), version: lease?.token ?? missingVersion };
   }
 
   /** Returns the account if the user may log in. Clients with a certificate need no password. */
@@ -196,17 +229,31 @@ export class Users {
     this.#updateAll();
   }
 
+  /**
+   * Applies the changes of this start to this node's clients, until the leader has stored them. So
+   * a replaced password doesn't work even while the cluster has no leader.
+   */
+  anticipate(changes: readonly StartChange[]): void {
+    if (changes.length === 0 && this.#startChanges.length === 0) return;
+    this.#startChanges = changes;
+    this.#updateAll();
+    this.onChange();
+  }
+
   /** Follows the replica of partition 0. */
   follow(committed: Pick<CommittedState, 'list'>): void {
-    const stored = new Map<ByteString, ByteString>();
-    for (const { key, value } of committed.list(userDb)) stored.set(key, value);
+    this.#replica = committed;
+    const stored = byName(committed.list(userDb));
     for (const effect of this.unapplied()) {
-      if (effect.kind === 'put') stored.set(effect.lease.key, effect.lease.value);
+      if (effect.kind === 'put') stored.set(effect.lease.key, effect.lease);
       else if (effect.kind === 'delete') stored.delete(effect.key);
     }
     const isSame =
       stored.size === this.#stored.size &&
-      [...stored].every(([name, text]) => this.#stored.get(name) === text);
+      [...stored].every(([name, { value, token }]) => {
+        const known = this.#stored.get(name);
+        return known?.value === value && known.token === token;
+      });
     if (isSame) return;
     this.#stored = stored;
     // Clients may have logged in with rules that were already outdated.
@@ -253,9 +300,12 @@ export class Users {
    * otherwise, CONFIG SET could no longer change that password.
    */
   latestStored(meta: Keyspace): UserMap {
-    const stored = new Map<ByteString, User>();
-    for (const { key, value } of meta.leases(userDb)) stored.set(key, parseUser(value));
-    return stored.size > 0 ? stored : this.#first;
+    return this.#usersOf(byName(meta.leases(userDb)));
+  }
+
+  /** Like `latestStored`, after the changes of a node's start. */
+  latestWith(meta: Keyspace, changes: readonly StartChange[]): UserMap {
+    return this.#withChanges(byName(meta.leases(userDb)), changes, meta.leases(retiredLoginDb));
   }
 
   /** Whether partition 0 has users, including uncommitted ones. */
@@ -265,6 +315,12 @@ export class Users {
 
   /** Replaces the users in partition 0. Only for its leader. */
   store(meta: Keyspace, users: UserMap): void {
+    const before = this.latest(meta);
+    const after = this.#withPassword(users);
+    retireLogins(
+      meta,
+      [...before.keys()].flatMap((name) => this.#loginsOnlyIn(before, after, name)),
+    );
     for (const { key } of [...meta.leases(userDb)]) if (!users.has(key)) meta.delete(userDb, key);
     for (const [name, user] of users) {
       const text = JSON.stringify(user);
@@ -274,8 +330,46 @@ export class Users {
 
   #updateAll(): void {
     this.#revision += 1;
-    const stored = [...this.#stored].map(([name, text]) => [name, parseUser(text)] as const);
-    this.#update(this.#withPassword(this.areStored ? new Map(stored) : this.#first));
+    const retired = this.#replica?.list(retiredLoginDb) ?? [];
+    this.#update(this.#withPassword(this.#withChanges(this.#stored, this.#startChanges, retired)));
+  }
+
+  #usersOf(stored: StoredUsers): UserMap {
+    if (stored.size === 0) return this.#first;
+    return new Map([...stored].map(([name, { value }]) => [name, parseUser(value)]));
+  }
+
+  /** Skips each change that would make a retired login work again. */
+  #withChanges(
+    stored: StoredUsers,
+    changes: readonly StartChange[],
+    retired: Iterable<Lease>,
+  ): UserMap {
+    const before = this.#usersOf(stored);
+    if (changes.length === 0 || stored.size === 0) return before;
+    const retiredIds = byName(retired);
+    const working = this.#withPassword(before);
+    const users = new Map(before);
+    for (const change of changes) {
+      const { name } = change;
+      const version = stored.get(name)?.token ?? missingVersion;
+      const user = afterChange({ user: before.get(name), version }, change, this.sha256Hex);
+      if (user === undefined) {
+        users.delete(name);
+        continue;
+      }
+      const added = this.#loginsOnlyIn(this.#withPassword(new Map([[name, user]])), working, name);
+      if (!added.some((id) => retiredIds.has(id))) users.set(name, user);
+    }
+    return users;
+  }
+
+  #loginsOnlyIn(users: UserMap, others: UserMap, name: ByteString): readonly ByteString[] {
+    const [user, other] = [users.get(name), others.get(name)];
+    // Most users are unchanged, and comparing is cheaper than hashing.
+    if (JSON.stringify(user) === JSON.stringify(other)) return [];
+    const excluded = new Set(loginsOf(name, other, this.sha256Hex));
+    return loginsOf(name, user, this.sha256Hex).filter((id) => !excluded.has(id));
   }
 
   #update(users: UserMap): void {
@@ -305,6 +399,10 @@ export class Users {
     const protectedUser = { ...user, noPassword: false, passwords: [this.#requiredHash] };
     return new Map(users).set(defaultUserName, protectedUser);
   }
+}
+
+function byName(leases: Iterable<Lease>): Map<ByteString, Lease> {
+  return new Map(Array.from(leases, (lease) => [lease.key, lease]));
 }
 
 function parseUser(text: ByteString): User {
