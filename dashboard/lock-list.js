@@ -27,7 +27,7 @@ const sorts = { all: 'All', age: 'Oldest', refusals: 'Most refused', waiters: 'M
 /** The server sorts the locks of each pattern, and the page merges the lists by these values. */
 const measures = {
   age: heldMsOf,
-  refusals: (/** @type {Row} */ { refusals }) => refusals ?? 0,
+  refusals: (/** @type {Row} */ { refusals }) => refusals,
   waiters: (/** @type {Row} */ { waiters }) => waiters,
 };
 

@@ -79,7 +79,7 @@ function row(lock, ageMs, showsDb) {
  * @param {LockDetails} lock
  */
 function refusalsOf({ refusals, refusalsKnownMs }) {
-  const isComplete = refusals !== null && refusalsKnownMs === null;
+  const isComplete = refusalsKnownMs === null;
   if (!refusals) return isComplete ? null : unknown;
   return isComplete ? count(refusals) : `≥ ${count(refusals)}`;
 }

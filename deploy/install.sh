@@ -149,7 +149,7 @@ reason_to_stay() {
   case $reply in
     ok) ;;
     '[-]majority'*) problem_in "$reply" ;;
-    # The node is frozen, or runs 0.5.0, which has no /stopz.
+    # The node is frozen, or gives no usable answer.
     *) for other in $others; do
       is_ready "$other" || echo "$other is unreachable or not ready"
     done ;;
@@ -206,7 +206,7 @@ install_files() {
     printf 'FENCEPOST_%s\n' CONFIG=$etc/fencepost.conf NODE_ID="$id" \
       HOST="$address" PEER_HOST="$address" MEMBER_FILE=$member_file
   } | replace $variables
-  # Neither a lost machine's replacement nor a node of 0.6.0 has created this file itself.
+  # A lost machine's replacement hasn't created this file itself.
   if $has_cluster || [ -e /var/lib/fencepost/identity ] || [ -e /var/lib/fencepost.old/identity ]; then
     mkdir -p ${member_file%/*}
     touch $member_file

@@ -1,5 +1,5 @@
 import fs from 'node:fs';
-import { isBuiltin, SourceMap } from 'node:module';
+import { createRequire, isBuiltin, SourceMap } from 'node:module';
 import { dirname, join, resolve } from 'node:path';
 import { expect, test } from 'vitest';
 import { getBuiltModule, readBuiltModules } from './harness/built-code.ts';
@@ -35,9 +35,10 @@ test("the installers' check is a single file", () => {
   expect(new Set(loadedBy('cli/setup/machine-check.js').split('\n')).size).toBe(1);
 });
 
-test.each(['index', 'deprecated'])('dist/%s.js has the exports of the library', async (name) => {
-  const url = new URL(`../dist/${name}.js`, import.meta.url);
-  expect((await import(url.href)).FencepostClient).toBeTypeOf('function');
+test("the package has no root export, so a program for the first client can't start", () => {
+  const require = createRequire(join(root, 'package.json'));
+  expect(() => require('fencepost')).toThrow('No "exports" main defined');
+  expect(require('fencepost/client').FencepostClient).toBeTypeOf('function');
 });
 
 test('a source map leads from a chunk to the line in src', () => {

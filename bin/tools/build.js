@@ -3,7 +3,7 @@
  *
  * Loading a module costs Node.js more than running it, so the modules and packages that the common
  * commands need are joined into a few files in `dist/chunks`. Every module also keeps its own path
- * in `dist`, as a file that re-exports it, because released scripts and tests import those paths.
+ * in `dist`, as a file that re-exports it, because the test image and the tests import those paths.
  */
 import fs from 'node:fs';
 import { dirname, join, posix, relative, sep } from 'node:path';
@@ -56,8 +56,6 @@ const files = new Map(
 );
 const bundled = output.flatMap((file) => (file.type === 'chunk' ? file.moduleIds : []));
 files.set('LICENSES.txt', noticesOf(bundled));
-for (const name of ['index.js', 'deprecated.js'])
-  files.set(name, `export * from './library/${name}';\n`);
 replaceBuild(files);
 
 /** @returns {CodeSplittingGroup[]} */

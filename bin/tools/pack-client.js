@@ -53,7 +53,6 @@ function createManifest() {
  */
 function createReadme() {
   return `${read('docs/use/typescript.md')}\n${read('docs/reference/client.md')}`
-    .replace(/\n## The deprecated client\n.*/s, '')
     .replaceAll("from 'fencepost/client'", "from 'fencepost-client'")
     .replaceAll(/\[([^\]]+)\]\((?!#|https:)[^)]+\)/g, '$1');
 }

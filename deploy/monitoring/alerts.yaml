@@ -47,7 +47,7 @@ groups:
             nodes is lost for good, follow docs/operate/recover.md.
 
       - alert: FencepostVoterUnreachable
-        # The second part names no node. It covers a voter that has lost its data, and older releases.
+        # The second part names no node. It covers a voter that has lost its data.
         expr: >-
           fencepost_node_healthy == 0
           or on (job, instance) fencepost_voters_reachable < fencepost_voters

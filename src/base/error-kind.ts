@@ -6,9 +6,7 @@
 
 /** The first pattern that matches counts. */
 const patterns = [
-  ['unknown-to-leader', /^ERR unknown command \S+ on the leader/],
   ['unknown-command', /^ERR unknown command/],
-  ['wrong-arity', /^ERR wrong number of arguments/],
   ['too-many-clients', /^ERR max number of clients/],
   ['time-limit', /^ERR execution took longer than command-time-limit/],
   ['other-lock-mode', /^ERR this owner already holds the lock in another mode/],
@@ -26,9 +24,4 @@ export function findErrorKind(text: string): ErrorKind | undefined {
 /** Returns the user that the refusal of a command names. */
 export function findDeniedUser(text: string): string | undefined {
   return /^NOPERM User (\S+) has /.exec(text)?.[1];
-}
-
-/** Returns whether the server lacks one of a command's options, as an earlier release may. */
-export function isUnknownOption(text: string): boolean {
-  return text === 'ERR syntax error' || findErrorKind(text) === 'wrong-arity';
 }

@@ -82,8 +82,7 @@ export function reportFailure(failure: unknown): number {
     return exitCodeOf(failure);
   }
   if (!(failure instanceof ReplyError || failure instanceof LockTimeoutError)) throw failure;
-  const kind = findErrorKind(failure.message);
-  const isUnknown = kind === 'unknown-command' || kind === 'unknown-to-leader';
+  const isUnknown = findErrorKind(failure.message) === 'unknown-command';
   writeError(
     isUnknown
       ? `the server isn't Fencepost, or is older: ${failure.message}`

@@ -4,12 +4,9 @@ import { ReplyError } from './errors.ts';
 import type { Confirmation, Lease } from './lease.ts';
 import { type LockInfo, lockInfoOf } from './lock-info.ts';
 import { isTemporary } from './routing/failures.ts';
-import { type Link, queueMsMax } from './routing/link.ts';
 import type { Nodes } from './routing/nodes.ts';
 import type { Answer, Copy, PendingRequest, QueueWish } from './routing/request.ts';
-import type { Node } from './routing/topology.ts';
 import { runtime } from './runtime.ts';
-import { randomPauseMs } from './timers.ts';
 
 /** The lock has other holders. */
 export interface Refusal {
@@ -33,12 +30,6 @@ const firstReplyMsMin = 1_000;
 const freshFraction = 0.1;
 
 /**
- * A blocked connection shows no sign of life, so its client asks again after a third of the time to
- * live, but within these limits. If the grant was lost, it finds out before the lease expires.
- */
-const askAgainMs = { min: 500, max: 5_000 };
-
-/**
  * One call of `acquire`. Usually it is a single request, which waits in the server's queue if the
  * lock is taken. `KLOCK` returns the same lease if its owner already has it, so asking again is
  * always safe.
@@ -50,8 +41,6 @@ export class Acquisition {
   readonly #endMs: number;
   /** Whether a node has said that the lock is taken. That then explains a timeout. */
   #isRefused = false;
-  /** The node on which a connection is blocked for this call. */
-  #blocked: { readonly node: Node } | undefined = undefined;
   #cancellation: { readonly reason: unknown } | undefined = undefined;
   #wake: (() => void) | undefined = undefined;
 
@@ -127,8 +116,7 @@ export class Acquisition {
       }
       this.#noteRefusal();
       if (this.#leftMs() <= 0) continue;
-      if (link.knowsAsync === false) await this.#block(link);
-      else await this.#awaitTurn();
+      await this.#awaitTurn();
       // The lock may have become free meanwhile, so the caller asks even if its time is over.
       mayWait = this.#leftMs() > 0;
       limitMsMin = replyMsMin;
@@ -152,7 +140,6 @@ export class Acquisition {
       lane: this.#lease.lane,
       names,
       owner: this.#lease.chosenOwner,
-      first: this.#blocked?.node,
       trace: this.#lease.trace,
       wait,
     });
@@ -179,47 +166,20 @@ export class Acquisition {
     this.#isRefused = true;
   }
 
-  /** Waits on a connection of its own, for a node of release 0.8.0. That only wakes the call up. */
-  async #block({ lane: { node } }: Link): Promise<void> {
-    const { names, ttlMs } = this.#lease.options;
-    const limitMs = this.#leftMs();
-    if (limitMs <= 0 || this.#cancellation !== undefined) return;
-    if (this.#blocked?.node !== node) {
-      const blocked = { node };
-      this.#blocked = blocked;
-      const words = [
-        ...this.#lease.lockCommand(),
-        'WAIT',
-        Math.ceil(Math.min(limitMs, queueMsMax)),
-      ];
-      const options = { key: names[0], limitMs, first: node, isPinned: true, isBackground: true };
-      const end = (pauseMs: number): void => {
-        if (this.#blocked !== blocked) return;
-        this.#blocked = undefined;
-        runtime.after(pauseMs, () => this.#wake?.()).unref();
-      };
-      this.#nodes.request(words, { ...options, lane: 'blocking', trace: this.#lease.trace }).then(
-        () => end(0),
-        () => end(randomPauseMs()),
-      );
-    }
-    await this.#sleep(Math.max(askAgainMs.min, Math.min(ttlMs / 3, askAgainMs.max)));
-  }
-
   /** The node has refused the wait, or ended it early. */
   async #awaitTurn(): Promise<void> {
     const { pollers } = this.#nodes;
     const wake = (): void => this.#wake?.();
     const [name] = this.#lease.options.names;
     pollers.add(name, wake);
-    await this.#sleep(Number.POSITIVE_INFINITY);
+    await this.#sleep();
     pollers.delete(name, wake);
   }
 
-  #sleep(ms: number): Promise<void> {
+  #sleep(): Promise<void> {
     return new Promise((resolve) => {
       if (this.#cancellation !== undefined) return resolve();
-      const timer = runtime.after(Math.min(ms, Math.max(0, this.#leftMs()) + 1), resolve);
+      const timer = runtime.after(Math.max(0, this.#leftMs()) + 1, resolve);
       this.#wake = () => {
         timer.cancel();
         resolve();

@@ -90,12 +90,6 @@ export class FencepostClient {
     return await this.#acquireOrThrow(this.#databases.selected, terms);
   }
 
-  /** @deprecated Use `acquire` with the option `minHoldMs`. */
-  async acquireForAtLeast(name: string, options: AcquireOptions, holdMsMin: number): Promise<Lock> {
-    const terms = readTerms(name, options, { clientName: this.#name, holdMsMin });
-    return await this.#acquireOrThrow(this.#databases.selected, terms);
-  }
-
   /** Like `acquire`, but returns null instead of throwing a `LockTimeoutError`. */
   async tryAcquire(name: Bytes | readonly Bytes[], options: AcquireOptions): Promise<Lock | null> {
     const terms = readTerms(name, options, { clientName: this.#name });

@@ -67,8 +67,6 @@ export interface Terms {
 /** The parts of a generated owner. */
 interface OwnerParts {
   readonly clientName: string;
-  /** Replaces the option `minHoldMs`, and is allowed with all others. */
-  readonly holdMsMin?: number;
   /** Set for a candidate in an election. */
   readonly election?: { readonly value: string | undefined };
 }
@@ -98,15 +96,15 @@ export function readTerms(name: unknown, options: AcquireOptions, parts: OwnerPa
   if (minHoldMs > 0 && (isOwnerChosen || names.length > 1)) {
     throw badOption("minHoldMs can't be combined with owner or several names");
   }
-  const { clientName, holdMsMin = minHoldMs, election } = parts;
+  const { clientName, election } = parts;
   const owner =
     given.owner ??
     ownerWithMinimumHold(
       election ? generateCandidateOwner(clientName, election.value) : generateOwner(clientName),
-      holdMsMin,
+      minHoldMs,
     );
   const mode = shared ? ['SHARED'] : limit === undefined ? [] : ['LIMIT', limit];
-  const lease = { names, owner, isOwnerChosen, ttlMs, holdMsMin, mode, clientName };
+  const lease = { names, owner, isOwnerChosen, ttlMs, holdMsMin: minHoldMs, mode, clientName };
   return { lease, waitMs, maxHoldMs, signal, previousOwner: undefined };
 }
 

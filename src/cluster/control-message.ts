@@ -221,7 +221,7 @@ function writeLogEnd(
 
 function writeSettings(writer: ByteWriter, { values, masterNames }: SettingsReport): void {
   writeValues(writer, values);
-  // Releases up to 0.6.0 expect a second list.
+  // Protocol 16 has a second list, which is always empty.
   writer.varint(0);
   if (masterNames === undefined) return;
   writer.varint(masterNames.client.length);

@@ -42,13 +42,12 @@ export interface HealthReport {
   readonly hasTokenWarning?: true;
   /** The release of Fencepost that the node runs. */
   readonly version?: string;
-  /** Releases up to 0.6.0 neither send nor read this field and the following ones. */
   readonly usersFile?: UsersFileState | undefined;
   readonly tls?: TlsReport | undefined;
   readonly hasDiverged?: boolean;
   /** By partition. Undefined if the node's fingerprints can't be compared with this build's. */
   readonly samples?: Samples | undefined;
-  /** See `OldNodes.running`. Releases up to 0.7.0 neither send nor read this field and the next. */
+  /** See `OldNodes.running`. */
   readonly oldNodes?: readonly string[] | undefined;
   /** See `ClusterNode`. */
   readonly overloadMs?: number | undefined;

@@ -22,7 +22,7 @@ export type SettingValues = ReadonlyMap<ByteString, ByteString>;
 export interface SettingsReport {
   readonly nodeId: number;
   readonly values: SettingValues;
-  /** Never stored. Releases up to 0.8.0 neither send nor read them. */
+  /** Never stored. */
   readonly masterNames?: NamesByPort | undefined;
 }
 
@@ -87,7 +87,7 @@ export class MemberSettings {
     const own = this.#options.settings?.read().get(name);
     return [...this.#cluster.peers.keys()].filter((nodeId) => {
       const values = this.#findCurrent(nodeId) ?? this.#received.get(nodeId);
-      // A node of an earlier release shares fewer settings.
+      // During an upgrade, a node may share fewer settings.
       return values === undefined || (values.get(name) ?? own) !== own;
     });
   }

@@ -48,18 +48,12 @@ const secretBytesMin = 16;
 /**
  * Returns the cluster secrets, one per line. While the secret is being replaced, there are two.
  *
- * Releases read every file as UTF-8 with LF. If that gives other valid secrets, as for random bytes
- * or some files in UTF-16, those stay valid too, so that nodes can be upgraded one at a time.
- *
  * @throws FencepostError `BAD_OPTION`
  */
 export function readSecretFile(file: string, readFile: ReadFile): Buffer {
   return forFlag('--cluster-secret-file', () => {
-    const content = readFile(file);
-    const earlier = earlierSecrets(content);
-    if (earlier.length > 0 && !isText(content)) return Buffer.from(earlier.join('\n'));
-    const secrets = secretsIn(decodeSavedText(content, file).lines, file);
-    return Buffer.from([...new Set([...earlier, ...secrets])].join('\n'));
+    const secrets = secretsIn(decodeSavedText(readFile(file), file).lines, file);
+    return Buffer.from([...new Set(secrets)].join('\n'));
   });
 }
 
@@ -85,30 +79,6 @@ function secretsIn(lines: readonly string[], file: string): readonly string[] {
   }
   if (secrets.length === 0) throw new Error(`${file} contains no secret; ${advice}`);
   return secrets;
-}
-
-/** Returns the secrets that releases found, without comments; none if they refused the file. */
-function earlierSecrets(content: Buffer | string): readonly string[] {
-  const lines = content
-    .toString()
-    .trim()
-    .split(/\s*\n\s*/);
-  if (lines.length > 2 || lines.some((line) => Buffer.byteLength(line) < secretBytesMin)) return [];
-  const isSecret = (part: string): boolean => part !== '' && !isComment(part);
-  // Look through the byte order mark and the zero bytes of UTF-16.
-  const partsOf = (line: string) => line.replace(/^\ufffd\ufffd|\0/g, '').split('\r');
-  const looksLikeText = (line: string): boolean => /^#[ -~]*$/.test(partsOf(line).join(''));
-  return lines.filter(
-    (line) => partsOf(line).some(isSecret) && (line.includes('\r') || !looksLikeText(line)),
-  );
-}
-
-function isText(content: Buffer | string): boolean {
-  try {
-    return decodeSavedText(content, '').lines.every((line) => isComment(line) || !isBinary(line));
-  } catch {
-    return false;
-  }
 }
 
 /** Reports every failure of `read` as an error in the value of the flag. */

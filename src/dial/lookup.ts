@@ -9,7 +9,8 @@ import { limits } from '../base/limits.ts';
  * Node.js runs it in the thread pool that also does all file I/O. By default only two lookups run
  * at a time, none can be cancelled, and even `process.exit` waits for them. Its other resolver,
  * c-ares, has none of these problems, but ignores /etc/hosts, search domains and nsswitch.conf. So
- * lookups run in a child process, which has its own threads and can be killed.
+ * our own processes run lookups in a child process, which has its own threads and can be killed.
+ * The client library only calls `dns.lookup`, because its process belongs to an application.
  */
 
 export interface Query {
@@ -24,33 +25,23 @@ export interface Query {
 export type LookUp = (query: Query) => Promise<readonly string[]>;
 
 /**
- * - `library`: the process belongs to an application, which rarely expects child processes. One
- *   lookup at a time runs in its thread pool. Others use a child process only if that one is slow.
- * - `command`: all lookups use a child process, which ends when it is no longer needed.
+ * - `command`: the child process ends when it is no longer needed.
  * - `server`: the child process stays, because starting one pauses a process with a large heap.
  */
-export type ProcessKind = 'library' | 'command' | 'server';
+export type ProcessKind = 'command' | 'server';
 
-let processKind: ProcessKind = 'library';
+/** Undefined in an application. */
+let processKind: ProcessKind | undefined;
 
-export function setProcessKind(kind: ProcessKind): void {
+export function setProcessKind(kind: ProcessKind | undefined): void {
   processKind = kind;
 }
 
 export const lookUp: LookUp = async (query) => {
+  if (processKind === undefined) return lookUpHere(query);
   // The hosts file has this name. In an executable other than Node.js, the script wouldn't run.
   if (query.host === 'localhost' || !isNode) return lookUpHere(query);
-  if (processKind !== 'library') return (await lookUpInChild(query)) ?? lookUpHere(query);
-  const startMs = performance.now();
-  while (ownLookup !== undefined) {
-    const waitMs = Math.min(startMs, ownLookup.startMs) + queueMsMax - performance.now();
-    if (waitMs <= 0) return lookUpBesideSlowOne(query);
-    await settledWithin(ownLookup.result, waitMs);
-  }
-  ownLookup = { startMs: performance.now(), result: lookUpHere(query) };
-  return ownLookup.result.finally(() => {
-    ownLookup = undefined;
-  });
+  return (await lookUpInChild(query)) ?? lookUpHere(query);
 };
 
 /**
@@ -76,39 +67,12 @@ function updateClock(): void {
 
 const isNode = /^node(js)?[-\d.]*(\.exe)?$/i.test(basename(process.execPath));
 
-/** The lookup that runs in the application's thread pool. */
-let ownLookup: { readonly startMs: number; readonly result: ReturnType<LookUp> } | undefined;
-
-/** About as long as it takes to start a child process. */
-const queueMsMax = 100;
-
 function lookUpHere({ host, family, hints }: Query): ReturnType<LookUp> {
   return new Promise((resolve, reject) => {
     dns.lookup(host, { family, hints, all: true }, (failure, found) => {
       if (failure) reject(failure);
       else resolve(found.map(({ address }) => address));
     });
-  });
-}
-
-async function lookUpBesideSlowOne(query: Query): ReturnType<LookUp> {
-  const startMs = lookupClockMs();
-  const addresses = await lookUpInChild(query).catch((failure) => {
-    // The application may have replaced `dns.lookup` with one that knows more names. A lookup that
-    // fails quickly blocks no thread, so it can be repeated here.
-    if (lookupClockMs() - startMs >= limits.slowLookupMs) throw failure;
-  });
-  return addresses ?? lookUpHere(query);
-}
-
-function settledWithin(promise: Promise<unknown>, ms: number): Promise<void> {
-  return new Promise((resolve) => {
-    const timer = setTimeout(resolve, ms);
-    const finish = (): void => {
-      clearTimeout(timer);
-      resolve();
-    };
-    promise.then(finish, finish);
   });
 }
 
@@ -163,14 +127,14 @@ class LookupProcess {
   #idleTimer: NodeJS.Timeout | undefined;
 
   constructor() {
-    // Options such as `--dns-result-order` apply to lookups. Those of an application may load code
-    // that must not run twice.
-    const isOwn = processKind !== 'library' && !hasFailed;
-    const options = isOwn ? process.execArgv.filter((flag) => !flag.startsWith('--inspect')) : [];
+    // Options such as `--dns-result-order` apply to lookups.
+    const options = hasFailed
+      ? []
+      : process.execArgv.filter((flag) => !flag.startsWith('--inspect'));
     this.#child = spawn(process.execPath, [...options, '-e', script], {
       env: {
         ...process.env,
-        ...(!isOwn && { NODE_OPTIONS: '' }),
+        ...(hasFailed && { NODE_OPTIONS: '' }),
         UV_THREADPOOL_SIZE: String(threadCount),
       },
       stdio: ['ignore', 'ignore', 'ignore', 'ipc'],

@@ -62,7 +62,7 @@ interface NodeSummary {
   readonly state: string;
   readonly role: string;
   readonly leads: number;
-  /** Null if the node is unreachable, or if the node that replied runs 0.4.0. */
+  /** Null if the node is unreachable. */
   readonly version: string | null;
   /** Only for Redlock libraries. Absent if the node isn't known to have that port. */
   readonly redlockAddress?: string;

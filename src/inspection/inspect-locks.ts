@@ -1,15 +1,19 @@
-import { isUnknownOption } from '../base/error-kind.ts';
 import { limits } from '../base/limits.ts';
 import { ReplyError } from '../client/errors.ts';
 import { decodeMap, type HolderInfo, type LockInfo, lockInfoOf } from '../client/lock-info.ts';
 import { findingGroupOf } from './doctor-report.ts';
-import type { HolderDetails, HolderFacts, LockDetails, LockSort } from './lock-details.ts';
+import type {
+  HolderDetails,
+  HolderFacts,
+  LockDetails,
+  LockFacts,
+  LockSort,
+} from './lock-details.ts';
 import { blockedTextOf, connectionTextOf, extensionTextOf } from './lock-sentences.ts';
 
 /*
  * Collects the facts about locks for the command line and the HTTP API. The leader of a lock knows
- * its refusals and extensions, and KCLIENTS asks all nodes for its holders' connections. A fact
- * that a server of release 0.4.0 doesn't have is reported as unknown.
+ * its refusals and extensions, and KCLIENTS asks all nodes for its holders' connections.
  */
 
 /** Sends a command, and returns its reply as in RESP2. */
@@ -30,7 +34,7 @@ const holdersPerQuestion = 500;
 
 /** Returns null if the lock is free. */
 export async function inspectLock(call: Call, name: string): Promise<LockDetails | null> {
-  const reply = await call('KGET', name, 'DETAILS').catch(ifTooOld(() => call('KGET', name)));
+  const reply = await call('KGET', name, 'DETAILS');
   const lock = readLock(reply, name);
   return lock === null ? null : ((await withConnections(call, [lock]))[0] ?? null);
 }
@@ -40,9 +44,7 @@ export async function inspectPage(
   call: Call,
   args: readonly (string | number)[],
 ): Promise<{ readonly cursor: string; readonly locks: readonly LockDetails[] }> {
-  const reply = await call('KLOCKS', ...args, 'DETAILS').catch(
-    ifTooOld(() => call('KLOCKS', ...args)),
-  );
+  const reply = await call('KLOCKS', ...args, 'DETAILS');
   const { cursor, locks } = readPage(reply);
   return { cursor, locks: await withConnections(call, locks) };
 }
@@ -53,15 +55,11 @@ export async function inspectFirst(
   { sort, count, filters }: SortOptions,
 ): Promise<readonly LockDetails[]> {
   const sorted = ['COUNT', stepKeyCount, 'SORT', sort, 'LIMIT', count, 'DETAILS'];
-  const unsorted = ['COUNT', stepKeyCount, ...(sort === 'age' ? [] : ['WAITING'])];
   let first: readonly Ranked[] = [];
   let cursor = '0';
   do {
     const args = [cursor, ...filters];
-    // 0.5.0 lacks PAGED, and 0.4.0 lacks SORT.
-    const reply = await call('KLOCKS', ...args, ...sorted, 'PAGED')
-      .catch(ifTooOld(() => call('KLOCKS', ...args, ...sorted)))
-      .catch(ifTooOld(() => call('KLOCKS', ...args, ...unsorted)));
+    const reply = await call('KLOCKS', ...args, ...sorted, 'PAGED');
     const page = readPage(reply);
     // Ages grow while the pages are read, so compare the times at which they began.
     const elapsedMs = sort === 'age' || sort === 'blocked' ? performance.now() : 0;
@@ -112,7 +110,7 @@ export function rankOf(
   sort: LockSort,
 ): number {
   if (sort === 'waiters') return waiters;
-  if (sort === 'refusals') return refusals ?? 0;
+  if (sort === 'refusals') return refusals;
   if (sort === 'blocked') return blockedMs ?? 0;
   // A lease without a time comes from an early release.
   return holders.reduce((most, { heldMs }) => Math.max(most, heldMs ?? Number.MAX_SAFE_INTEGER), 0);
@@ -123,15 +121,13 @@ function readPage(reply: unknown): { cursor: string; locks: readonly LeaderFacts
   return { cursor: String(cursor), locks: locks.flatMap((lock: unknown) => readLock(lock) ?? []) };
 }
 
+type RepliedFacts = Omit<LockFacts, 'findings'> & { findings: Record<string, unknown>[] };
+
 function readLock(reply: unknown, name?: string): LeaderFacts | null {
-  const info: (LockInfo & { findings?: Record<string, unknown>[] }) | null = lockInfoOf(
-    reply,
-    name,
-  );
+  // With DETAILS, the reply has these facts too.
+  const info = lockInfoOf(reply, name) as (LockInfo & RepliedFacts) | null;
   if (info === null) return null;
-  const findings = (info.findings ?? []).map(findingGroupOf);
-  const unknown = { refusals: null, refusalsKnownMs: null, blockedMs: null, refusedClients: [] };
-  const { holders, ...lock } = { ...info, ...unknown, ...info, findings };
+  const { holders, ...lock } = { ...info, findings: info.findings.map(findingGroupOf) };
   return { ...lock, holders, blockedText: blockedTextOf(lock) };
 }
 
@@ -214,14 +210,6 @@ function detailsOf(
 function idleMsOf({ idleMs, extendedMs, extendedBy }: HolderFacts): number | null {
   const hasExtended = extendedMs !== null && extendedBy === null;
   return idleMs !== null && hasExtended ? Math.min(idleMs, extendedMs) : idleMs;
-}
-
-/** Returns a handler that falls back to an older command if the leader lacks an option. */
-function ifTooOld(fallBack: () => Promise<unknown>): (failure: unknown) => Promise<unknown> {
-  return async (failure) => {
-    if (!(failure instanceof ReplyError && isUnknownOption(failure.message))) throw failure;
-    return await fallBack();
-  };
 }
 
 /** For a fact that the view can do without, for example if the user lacks a permission. */

@@ -45,8 +45,8 @@ export interface RefusedClient {
 }
 
 export interface LockFacts {
-  /** The known refusals during this lease; null if the server is too old to count them. */
-  readonly refusals: number | null;
+  /** The known refusals during this lease. */
+  readonly refusals: number;
   readonly refusalsKnownMs: number | null;
   /** For how long clients have been refused or waiting; null if none is still asking. */
   readonly blockedMs: number | null;

@@ -94,7 +94,6 @@ export function blockedTextOf(lock: Pick<LockInfo, 'waiters'> & LockFacts): stri
 }
 
 function refusalsText({ refusals, refusalsKnownMs, refusedClients }: LockFacts): string {
-  if (refusals === null) return "Refusals are unknown, because the server doesn't count them.";
   const isWhole = refusalsKnownMs === null;
   const period = isWhole ? 'during this lease' : `in the last ${formatDuration(refusalsKnownMs)}`;
   const gap = isWhole ? '' : ' Earlier refusals are unknown, for example after a failover.';

@@ -455,7 +455,7 @@ function encodeHello(options: HandshakeOptions): Buffer {
   return writer.take();
 }
 
-/** Release 0.5.0 takes the first number for the TLS port, and ignores the second. */
+/** The first number is the TLS port, or the client port if there is none. */
 function writePorts(writer: ByteWriter, hello: PeerHello): void {
   const { clientAddress, clientTlsPort, redlockPort } = hello;
   if (clientTlsPort === undefined && redlockPort === undefined) return;

@@ -288,7 +288,7 @@ export function readMessage(reader: ByteReader): Message {
         commitIndex: indexOf(reader.varint()),
         readId: reader.varint(),
       };
-      // Unused, but nodes with protocol version 14 send and expect this flag.
+      // Unused, but part of protocol 16.
       readFlag(reader);
       return heartbeat;
     }

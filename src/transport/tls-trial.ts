@@ -24,7 +24,7 @@ interface TlsTrialsOptions {
   readonly onChange: (failure: string | undefined) => void;
 }
 
-/** Finds expired certificates, and the reloads of releases that don't report them. */
+/** Finds expired certificates. */
 const intervalMs = 60_000;
 
 /** Checks whether an established link could be opened again. */

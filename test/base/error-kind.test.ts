@@ -13,7 +13,6 @@ const login = ['ACL SETUSER reader on nopass +get ~own:*', 'AUTH reader any'];
 
 test.each<[ErrorKind | undefined, readonly string[]]>([
   ['unknown-command', ['KFUTURE on the leader']],
-  ['wrong-arity', ['KGET']],
   ['other-lock-mode', ['KLOCK job me 1000', 'KLOCK job me 1000 SHARED']],
   ['command-denied', [...login, 'KDOCTOR']],
   ['access-denied', [...login, 'GET other']],
@@ -27,9 +26,6 @@ test('the reply to a command that takes too long has the kind time-limit', () =>
   expect(kindOf(timeLimitReply(new TimeLimitExceeded(100)))).toBe('time-limit');
 });
 
-test.each<[ErrorKind, string]>([
-  ['unknown-to-leader', "ERR unknown command 'kdoctor' on the leader of the partition"],
-  ['too-many-clients', 'ERR max number of clients reached'],
-])('the kind is %s for the reply of earlier releases: %s', (kind, text) => {
-  expect(findErrorKind(text)).toBe(kind);
+test("Redis' reply to one client too many has the kind too-many-clients", () => {
+  expect(findErrorKind('ERR max number of clients reached')).toBe('too-many-clients');
 });

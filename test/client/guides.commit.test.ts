@@ -71,11 +71,6 @@ describe('minHoldMs', () => {
     const acquired = open().acquire(name, { ttlMs, ...options });
     await expect(acquired).rejects.toMatchObject({ code: 'BAD_OPTION' });
   });
-
-  test('acquireForAtLeast still accepts a chosen owner', async () => {
-    await (await open().acquireForAtLeast('job', { ttlMs, owner: 'me' }, ttlMs)).release();
-    expect((await witness.get('job'))?.owner).toBe('me');
-  });
 });
 
 describe('handOver', () => {

@@ -265,7 +265,6 @@ describe.runIf(process.platform === 'linux')('without a network, and with an emp
 
 /** Valid as JavaScript and as strict TypeScript. */
 const program = `
-import { FencepostClient as FirstClient } from 'fencepost';
 import { FencepostClient, FencepostError, LockTimeoutError } from 'fencepost/client';
 import { startServer } from 'fencepost/server';
 
@@ -275,17 +274,15 @@ async function main() {
   const lock = await locks.acquire('a', { ttlMs: 60000 });
   const busy = await locks.acquire('a', { ttlMs: 60000, waitMs: 0 }).catch((failure) => failure);
   const refused = await startServer({ nodes: 0 }).catch((failure) => failure);
-  const first = new FirstClient({ host: server.host, port: server.port });
-  const lease = await first.acquire('a', { ttlMs: 60000 });
-  console.log(lock.token, lease);
+  console.log(lock.token);
   console.log(busy instanceof LockTimeoutError, refused instanceof FencepostError);
-  await Promise.all([first.close(), locks.close()]);
+  await locks.close();
   await server.stop();
 }
 main();
 `;
 
-const programOutput = '1 undefined\ntrue true\n';
+const programOutput = '1\ntrue true\n';
 
 test('fencepost-client works with import and require, and installs no server', async () => {
   const project = createProject();
@@ -320,25 +317,24 @@ describe('in a project with Jest and TypeScript 5', () => {
     expect(output).not.toContain('did not exit');
   });
 
-  test("both clients accept the project's own version of ioredis, and its options", async () => {
+  test("the client accepts the project's own version of ioredis, and its options", async () => {
     await shell(project, 'npm install ioredis@5');
-    const code = `import { FencepostClient as FirstClient } from 'fencepost';
-      import { FencepostClient } from 'fencepost/client';
+    const code = `import { FencepostClient } from 'fencepost/client';
       import { startServer } from 'fencepost/server';
       import { Redis, type RedisOptions } from 'ioredis';
       const server = await startServer();
       const options: RedisOptions = { host: server.host, port: server.port };
       const redis = new Redis(options);
-      const first = [new FirstClient(redis), new FirstClient(options)];
-      for (const [at, client] of [...first, new FencepostClient(redis)].entries()) {
-        console.log((await client.acquire('{a}' + at, { ttlMs: 60000 }))?.token);
+      const clients = [new FencepostClient(options), new FencepostClient(redis)];
+      for (const [at, client] of clients.entries()) {
+        console.log((await client.acquire('{a}' + at, { ttlMs: 60000 })).token);
         await client.close();
       }
       redis.disconnect();
       await server.stop();`;
     writeFileSync(join(project, 'own.mts'), code);
     await shell(project, 'node_modules/.bin/tsc --strict --types node --module node16 own.mts');
-    expect(await shell(project, 'node own.mjs')).toBe('1\n2\n3\n');
+    expect(await shell(project, 'node own.mjs')).toBe('1\n2\n');
   });
 
   test.each([

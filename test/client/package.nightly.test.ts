@@ -134,18 +134,6 @@ test('the package works with require, even if Node.js cannot require ES modules'
   expect(stdout).toBe('cjs\n');
 });
 
-test("the deprecated client's error replies belong to the application's ioredis", async () => {
-  const code = `const { FencepostClient } = require('fencepost');
-    const client = new FencepostClient({ url: 'redis://${address()}' });
-    client.acquire('never', { ttlMs: -1 }).catch((error) => {
-      const bundled = require('./node_modules/fencepost/node_modules/ioredis');
-      console.log(require('ioredis') === bundled, error instanceof require('ioredis').ReplyError);
-      return client.close();
-    });`;
-  const { stdout } = await run('node', ['-e', code], { cwd: project });
-  expect(stdout).toBe('false true\n');
-});
-
 test.each([
   ['fencepost', 'FencepostClient Lease'],
   ['fencepost/server', 'FencepostError startServer'],

@@ -132,11 +132,13 @@ describe('a secret file', () => {
     expect(() => secretsOf(`${secret}\n`.repeat(3))).toThrow('s, line 3: a third secret');
   });
 
-  test('keeps the meaning that it had in releases', () => {
-    const random = Buffer.from(`\x9c\0\xff\r${secret}\xe4`, 'latin1');
-    expect(secretsOf(random)).toEqual([random.toString()]);
-    const utf16 = Buffer.from(`\ufeff${secret}`, 'utf16le');
-    expect(secretsOf(utf16)).toEqual([utf16.toString(), secret]);
+  test('is refused if it has raw bytes', () => {
+    const random = Buffer.from(`\x9c\xff${secret}\xe4`, 'latin1');
+    expect(() => secretsOf(random)).toThrow('s, line 1: the value is not UTF-8');
+  });
+
+  test('has the same secret in UTF-16', () => {
+    expect(secretsOf(Buffer.from(`\ufeff${secret}`, 'utf16le'))).toEqual([secret]);
   });
 
   test('loses the comment that a release stored in the data folder', async () => {

@@ -23,7 +23,7 @@ function holdOwnLookups(): readonly string[] {
 afterEach(() => {
   for (const answer of held.splice(0)) answer();
   vi.restoreAllMocks();
-  setProcessKind('library');
+  setProcessKind(undefined);
 });
 
 // This test comes first, because the later ones leave a child process running.
@@ -39,24 +39,12 @@ test("the start of the child process doesn't count as the time of a lookup", asy
   expect(lookupClockMs()).toBe(7);
 });
 
-test('in an application, a lookup that hangs takes one thread and blocks no other', async () => {
+test('an application uses only its own `dns.lookup`, also while another lookup hangs', async () => {
   const asked = holdOwnLookups();
   void find('dead.test');
-  const numbers = Array.from({ length: 20 }, (_, at) => at + 1);
-  const found = await Promise.all(numbers.map((number) => find(`127.${number}`)));
-  expect(found).toEqual(numbers.map((number) => [`127.0.0.${number}`]));
-  expect(asked).toEqual(['dead.test']);
-});
-
-test('in an application, names that only its own `dns.lookup` knows keep working', async () => {
-  const asked = holdOwnLookups();
-  // The child process counts as quick, however long it takes on this machine.
-  void find('dead.test');
-  const laterMs = performance.now() + 1_000;
-  const found = find('patched..test');
-  vi.spyOn(performance, 'now').mockReturnValue(laterMs);
-  expect(await found).toEqual(['127.0.0.9']);
-  expect(asked).toEqual(['dead.test', 'patched..test']);
+  void find('127.1');
+  expect(await find('patched..test')).toEqual(['127.0.0.9']);
+  expect(asked).toEqual(['dead.test', '127.1', 'patched..test']);
 });
 
 test.each(['command', 'server'] as const)('a %s uses none of its own threads', async (kind) => {

@@ -20,7 +20,7 @@
  * The reply is an outcome or a reason to skip the key, and a detail. In addition, `staged` asks for
  * the next chunk, and `appeared` means that the key was created while the draft was written. `kept`
  * is a conflict after which the other chunks must still be merged. `unrecorded` precedes the reply
- * if the user lacks a permission for records, which 0.3.0 didn't need.
+ * if the user lacks a permission for records.
  */
 export const mergeScript = `
 local key, record = KEYS[1], KEYS[2]

@@ -71,7 +71,7 @@ function chooseCopies(
   if (token === undefined) return meant ?? [];
   const shown = meant ?? locks.find(isSpread) ?? [];
   const [first] = shown;
-  // Scripts for 0.6.0 free a copy in database 0 by its token, and must not free the others.
+  // The token of a lease in database 0 frees only that lease, and not its owner's other copies.
   const isListToken = token.length === 1 && first?.token === token[0] && first?.db !== 0;
   if (isListToken) return shown.filter((copy) => copy.owner === first?.owner);
   return owned.filter((copy) => token.includes(copy.token));

@@ -78,8 +78,7 @@ const holderHeads = detailHeads.slice(3, 8);
 /** Returns a row of `fencepost locks --sort` for each holder. */
 export function detailRows(lock: SortedLock): (string | number | null)[][] {
   const { name, holders, refusals, refusalsKnownMs, waiters, findings } = lock;
-  const refused =
-    refusals === null ? 'unknown' : `${refusals}${refusalsKnownMs === null ? '' : '+'}`;
+  const refused = `${refusals}${refusalsKnownMs === null ? '' : '+'}`;
   const kinds = [...new Set(findings.map(({ kind }) => kind))].join(',');
   return holders.map((holder) => [
     nameCell(name),

@@ -46,12 +46,7 @@ const noStuckLockHint =
 /** Adds the next step to an error reply. */
 function explained(error: string): string {
   const kind = /kdoctor/i.test(error) ? findErrorKind(error) : undefined;
-  if (kind === 'unknown-to-leader') {
-    return 'a node of an older release leads a partition; upgrade all nodes, and try again';
-  }
-  if (kind === 'unknown-command') {
-    return "the server has no doctor: it isn't Fencepost, or is an older release without KDOCTOR";
-  }
+  if (kind === 'unknown-command') return "the server has no doctor: it isn't Fencepost";
   if (kind !== 'command-denied') return error;
   return `${error}. Log in as another user with --user, or allow it: ACL SETUSER NAME +kdoctor`;
 }

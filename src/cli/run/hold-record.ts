@@ -11,7 +11,7 @@ import { ReplyError } from '../../client/errors.ts';
  * starts with the lock's name, so a user's prefix covers it.
  *
  * Each write appends the end by the job's clock, the end by the leader's clock, and the state of
- * the job. Release 0.8.0 writes and reads only the last two.
+ * the job.
  */
 
 export interface Hold {
@@ -36,7 +36,7 @@ export async function writeRecord(
   await client.call('EVAL', writeScript, 1, ...args).catch(ignoreServerFailure);
 }
 
-/** There is no record if the holder runs 0.7.0, or if a user may not run scripts. */
+/** There is no record if a user may not run scripts. */
 export async function findRecord(
   client: FencepostClient,
   hold: Hold,

@@ -68,7 +68,6 @@ export async function findOutageNotice(
   return notices.find((notice) => notice !== undefined);
 }
 
-/** Older servers lack the details. */
 interface DetailedLock extends LockInfo, Partial<LockFacts> {
   readonly holders: readonly DetailedHolder[];
 }

@@ -20,7 +20,7 @@ export const jobFolder = 'restore-job';
 export const planFile = `${jobFolder}/plan.json`;
 /** The value for `fencepost restore --replaces`. */
 export const replacesFile = `${jobFolder}/replaces`;
-/** Contains `drill` or `replacement`. The script of 0.8.0 ignores it. */
+/** Contains `drill` or `replacement`. */
 const kindFile = `${jobFolder}/kind`;
 
 const planSchema = z.object({

@@ -42,7 +42,7 @@ export function readOptions<Table extends Readers>(
 const warned = new Set<string>();
 
 /** Emits a process warning, once for each option. */
-export function warnAboutOption(name: string, where: string): void {
+function warnAboutOption(name: string, where: string): void {
   const message = `${where} ignores the unknown option '${name}'`;
   if (warned.has(message)) return;
   warned.add(message);

@@ -228,7 +228,7 @@ export class Lane {
   #rerouteQueue(): void {
     for (const request of this.#queue) {
       this.host.reroute(request);
-      if (request.lane === this && !request.options.isPinned) return;
+      if (request.lane === this && request.options.pinnedNode === undefined) return;
     }
   }
 

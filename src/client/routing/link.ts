@@ -1,5 +1,4 @@
 import { ChurnMap, ChurnSet } from '../../base/churn-map.ts';
-import { isUnknownOption } from '../../base/error-kind.ts';
 import { limits } from '../../base/limits.ts';
 import { isSessionLock } from '../command-keys.ts';
 import type { LinkConnection } from '../connection/connection.ts';
@@ -10,7 +9,7 @@ import type { Lane } from './lane.ts';
 import type { Copy, Outcome, PendingRequest } from './request.ts';
 
 /** The server needs a finite time. A client that waits for longer than a day queues again. */
-export const queueMsMax = 86_400_000;
+const queueMsMax = 86_400_000;
 
 /** A link with so many commands and waits is busy. */
 const busyCountMin = 8;
@@ -26,15 +25,11 @@ export class Link {
   readonly lane: Lane;
   readonly connection: LinkConnection;
   readonly openedMs = runtime.nowMs();
-  /** Whether the node knows the option `ASYNC`; undefined until a command has used it. */
-  knowsAsync: boolean | undefined = undefined;
   #state: 'opening' | 'replying' | 'silent' | 'closed' = 'opening';
   #isRetired = false;
   readonly #unanswered = new ChurnSet<Copy>();
   readonly #waits = new ChurnMap<number, Copy>();
   #lastWaitId = 0;
-  /** The first command with `ASYNC`. Later ones wait for its reply, because it may be repeated. */
-  #trial: Copy | undefined = undefined;
   /** Whether a call has acquired a lock that ends with this connection. */
   #hasSession = false;
   /** Any command ends the KPOLL before it, so only one at the end waits for results. */
@@ -85,7 +80,7 @@ export class Link {
 
   /** The server would read no more. In the client, requests can still be cancelled. */
   get isFull(): boolean {
-    return this.#unanswered.size >= limits.shareCountMax || this.#trial !== undefined;
+    return this.#unanswered.size >= limits.shareCountMax;
   }
 
   /** Whether closing it would make the outcome of a call unknown, or end a call's lock. */
@@ -98,12 +93,12 @@ export class Link {
   send(request: PendingRequest): void {
     // The node would count the caller twice, and only closing its connection ends the old wait.
     for (const { link, waitId } of request.copies) if (waitId > 0) link.retire();
-    const { wait, isRelease, isAtMostOnce } = request.options;
+    const { wait, isAtMostOnce } = request.options;
     const sentAtMs = runtime.nowMs();
     let { args } = request;
     let waitId = 0;
     const hasRoom = this.#waits.size < limits.asyncWaitCountMax;
-    if (wait !== undefined && this.knowsAsync !== false && hasRoom) {
+    if (wait !== undefined && hasRoom) {
       this.#lastWaitId += 1;
       waitId = this.#lastWaitId;
       wait.wasSent = true;
@@ -111,7 +106,6 @@ export class Link {
       args = [...args, 'WAIT', waitMs, 'ASYNC', waitId];
     }
     const copy = { request, link: this, sentAtMs, waitId, isQueued: false };
-    if (waitId > 0 && this.knowsAsync === undefined) this.#trial = copy;
     if (this.#unanswered.size === 0) this.#silentMs = 0;
     this.#unanswered.add(copy);
     request.addCopy(copy);
@@ -123,11 +117,6 @@ export class Link {
     this.#lastPoll = undefined;
     if (this.#waits.size > 0) this.#flushSoon();
     this.#hasSession ||= isAtMostOnce === true && isSessionLock(args);
-    if (isRelease && this.lane.name === 'blocking') {
-      // Now the node either ends the wait and releases its lock, or it runs the release.
-      this.#isRetired = true;
-      this.connection.endOutput();
-    }
   }
 
   /** @param elapsedMs leaves out the time in which this process couldn't read replies */
@@ -194,7 +183,6 @@ export class Link {
     if (!this.#unanswered.delete(copy)) return;
     this.#noteReply();
     this.lane.noteSuccess();
-    if (copy === this.#trial) this.#endTrial();
     if (copy.waitId === 0 || reply !== 'QUEUED') return this.#finish(copy, reply);
     copy.isQueued = true;
     copy.request.ignoredErrorMs = Number.POSITIVE_INFINITY;
@@ -207,16 +195,7 @@ export class Link {
     if (!(failure instanceof ReplyError)) return this.#end(failure, !this.#isRetired);
     if (!this.#unanswered.delete(copy)) return;
     this.#noteReply();
-    if (copy === this.#trial) this.#endTrial();
-    if (copy.waitId === 0 || !isUnknownOption(failure.message)) return this.#fail(copy, failure);
-    this.knowsAsync = false;
-    copy.request.removeCopy(copy, 'refused');
-    if (!copy.request.isSettled) this.send(copy.request);
-  }
-
-  #endTrial(): void {
-    this.#trial = undefined;
-    this.knowsAsync = true;
+    this.#fail(copy, failure);
   }
 
   #receiveResults(results: unknown): void {

@@ -227,9 +227,9 @@ export class Nodes {
 
   #retry(request: PendingRequest, failure: unknown, source: Link | Node, wasSent: boolean): void {
     if (request.isSettled) return;
-    const { isPinned, abandonsCopies, patienceMs } = request.options;
+    const { pinnedNode, abandonsCopies, patienceMs } = request.options;
     const [link, node] = source instanceof Link ? [source, source.lane.node] : [undefined, source];
-    const isFinal = isPinned || (abandonsCopies && isLate(failure));
+    const isFinal = pinnedNode !== undefined || (abandonsCopies && isLate(failure));
     const final = isFinal ? failure : request.failures.add(failure, node.address);
     if (final !== undefined) return request.fail(final, link);
     request.triedNodes?.add(node);
@@ -260,12 +260,9 @@ export class Nodes {
   }
 
   #choose({ options, triedNodes, laneName: name }: PendingRequest): Lane {
-    const { key, first, isPinned, spareLane } = options;
-    const nowMs = runtime.nowMs();
+    const { key, pinnedNode, spareLane } = options;
     const node =
-      first !== undefined && (isPinned || first.avoidUntilMs <= nowMs)
-        ? first
-        : this.#topology.choose(this.#prefix + key, nowMs, triedNodes);
+      pinnedNode ?? this.#topology.choose(this.#prefix + key, runtime.nowMs(), triedNodes);
     const lane = this.#laneOf(node, name);
     if (spareLane === undefined || lane.isWorking) return lane;
     // The node may have reached `maxclients` since the first connection.
@@ -343,8 +340,8 @@ export class Nodes {
   }
 
   /** Asks for the current leaders, without waiting for the reply. */
-  #maybeRefresh({ lane, isPinned }: RequestOptions): void {
-    if (isPinned || lane === 'blocking') return;
+  #maybeRefresh({ lane, pinnedNode }: RequestOptions): void {
+    if (pinnedNode !== undefined || lane === 'blocking') return;
     const source = this.#topology.takeDueRefresh(runtime.nowMs());
     if (source === undefined) return;
     this.#askForSlots(source, lane, replyMsDefault)
@@ -367,8 +364,8 @@ export class Nodes {
     });
   }
 
-  #askForSlots(first: Node, lane: LaneName | undefined, limitMs: number): Promise<Answer> {
-    const options = { key: '', limitMs, lane, first, isPinned: true, isBackground: true };
+  #askForSlots(node: Node, lane: LaneName | undefined, limitMs: number): Promise<Answer> {
+    const options = { key: '', limitMs, lane, pinnedNode: node, isBackground: true };
     return this.request(['CLUSTER', 'SLOTS'], options);
   }
 }

@@ -35,10 +35,8 @@ export interface RequestOptions {
   readonly owner?: string | undefined;
   /** After this time, another node gets the command too, even if the first one still replies. */
   readonly patienceMs?: number | undefined;
-  /** The node to use instead of the leader, unless it has failed. */
-  readonly first?: Node | undefined;
-  /** Makes a single attempt, on `first`. */
-  readonly isPinned?: boolean;
+  /** Makes a single attempt, on this node instead of the leader. */
+  readonly pinnedNode?: Node;
   /** Never sends the command again if it may have run. */
   readonly isAtMostOnce?: boolean;
   /** Doesn't keep the process alive. */

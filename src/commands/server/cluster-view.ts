@@ -69,7 +69,7 @@ export const sharedSettingNames = [
   'unique-owners',
 ] as const;
 
-/** Returns the nodes in `preferred-leaders`. Releases up to 0.6.0 report no such setting. */
+/** Returns the nodes in `preferred-leaders`. */
 export function preferredIdsOf(settings: ClusterNode['settings']): readonly number[] {
   return settings?.get('preferred-leaders')?.match(/\d+/g)?.map(Number) ?? [];
 }

@@ -8,7 +8,7 @@ import { type FindLease, mayBeWhole, sameAttemptMs } from './copies.ts';
 import type { DoctorState } from './examination.ts';
 import { findingOf } from './finding.ts';
 import { isExclusive, looksLikeData } from './owners.ts';
-import { mixedRemedy, mixedStory } from './wording.ts';
+import { mixedStory } from './wording.ts';
 
 /** The leases that one key had at the same time. */
 interface Overlap {
@@ -86,8 +86,7 @@ export class MixedDatabases {
     const [first, second] = overlap.last.db === 0 ? [sides[1], sides[0]] : sides;
     if (second.holder === undefined) return;
     const subject = { db: 0, key: copy.key, client: clientOf(second.holder) };
-    // A node of 0.6.0 may answer KDOCTOR, and has no remedy for this kind.
-    const details = { atMs: this.#doctor.wallMs, isPossible: true, remedy: mixedRemedy };
+    const details = { atMs: this.#doctor.wallMs, isPossible: true };
     const story = mixedStory({ first, second: { ...second, holder: second.holder } });
     const finding = findingOf({ kind: 'mixed-databases', ...subject, ...details }, story);
     this.#doctor.publish(keyspace, { ...subject, isBlocked: false, finding });

@@ -31,7 +31,7 @@ export interface RedlockReport {
   readonly addresses: readonly string[];
 }
 
-export const mixedRemedy =
+const mixedRemedy =
   'If both clients mean the same lock, give them the same databases. To switch to or from a ' +
   'database for each address, stop all workers first; see docs/use/redlock.md. Unrelated ' +
   'programs need no change.';
@@ -62,7 +62,8 @@ const remedies: Readonly<Record<FindingKind, string>> = {
 
 export function remedyOf({ kind, isPossible, fitsGuard, remedy }: Finding): string {
   if (remedy !== undefined) return remedy;
-  if (isPossible) {
+  // The remedy for mixed databases names its own harmless case.
+  if (isPossible && kind !== 'mixed-databases') {
     const excuse = 'If clients release these keys for each other on purpose, nothing is wrong.';
     return `${excuse} Otherwise: ${remedies[kind]}`;
   }

@@ -7,7 +7,6 @@ import { clientOptions } from '../../../src/cli/connection-options.ts';
 import { redisServerOf } from '../../../src/cli/operate/redis-servers.ts';
 import { isRepeatable, keyPositionsOf, mayBlock } from '../../../src/client/command-keys.ts';
 import { readSettings } from '../../../src/client/options/settings.ts';
-import { FencepostClient as DeprecatedClient } from '../../../src/deprecated.ts';
 import { FencepostClient } from '../../../src/index.ts';
 import { allCommands } from '../../../src/policies/hooks.ts';
 import { findFreePort } from '../../harness/free-port.ts';
@@ -217,16 +216,11 @@ test('an unknown option causes one warning, but those of an ioredis cause none',
 describe('keyPrefix', () => {
   const keyPrefix = 'ä[1]*:';
 
-  test('makes both clients exclude SET NX through the same ioredis', async () => {
+  test('makes the client exclude SET NX through the same ioredis', async () => {
     const redis = openRedis({ keyPrefix });
     await redis.set('taken', 'old', 'PX', ttlMs, 'NX');
     expect(await open(redis).tryAcquire('taken', { ttlMs })).toBeNull();
     expect(await open(redis).tryAcquire(['free', 'taken'], { ttlMs })).toBeNull();
-    const deprecated = new DeprecatedClient(redis);
-    expect(await deprecated.acquire('taken', { ttlMs })).toBeUndefined();
-    const lease = await deprecated.acquire('lease', { ttlMs });
-    expect(await redis.get('lease')).toBe(lease?.owner);
-    expect([await lease?.extend(), await lease?.release()]).toEqual([true, true]);
   });
 
   test('applies to every method, and no result shows it', async () => {
