@@ -1,11 +1,10 @@
-import { readFileSync, writeFileSync } from 'node:fs';
 import { runProgram } from '../harness/program.ts';
 import { classMutants, mutants, ruleMutants } from './all-mutants.ts';
 import { classes } from './classes.ts';
 import { Hunters } from './hunters.ts';
 import type { Mutant } from './mutant.ts';
 import { type MutantOptions, parseOptions, usage } from './options.ts';
-import { describeFinding, isCaught, type Outcome, tableOf, withTable } from './table.ts';
+import { describeFinding, isCaught, type Outcome, tableOf } from './table.ts';
 
 /*
  * `npm run mutants`: reintroduces every class of bugs that real systems have shipped, one at a
@@ -15,8 +14,6 @@ import { describeFinding, isCaught, type Outcome, tableOf, withTable } from './t
 const print = (text: string): void => {
   process.stdout.write(`${text}\n`);
 };
-
-const readme = 'test/README.md';
 
 async function run(options: MutantOptions): Promise<boolean> {
   const chosen = chosenMutants(options);
@@ -44,7 +41,6 @@ async function run(options: MutantOptions): Promise<boolean> {
   if (options.only.length > 0 || options.rules) return outcomes.every(isCaught);
   const table = tableOf(classes, outcomes, seconds);
   print(`\n${table.text}`);
-  if (options.write) writeFileSync(readme, withTable(readReadme(), table.text));
   return table.complete;
 }
 
@@ -53,14 +49,6 @@ function chosenMutants({ only, rules }: MutantOptions): readonly Mutant[] {
   return (rules ? ruleMutants : mutants).filter(
     ({ name, classId = '' }) => only.includes(name) || only.includes(classId),
   );
-}
-
-function readReadme(): string {
-  try {
-    return readFileSync(readme, 'utf8');
-  } catch {
-    return '# Tests\n';
-  }
 }
 
 await runProgram({ name: 'mutants', usage, parseOptions, run });

@@ -5,7 +5,7 @@ import { focuses } from '../sim/profile.ts';
 import { classMutants, mutants } from './all-mutants.ts';
 import { classes } from './classes.ts';
 import { applyEdit, compiledPath, findStale } from './mutant.ts';
-import { type Outcome, tableOf, withTable } from './table.ts';
+import { type Outcome, tableOf } from './table.ts';
 
 const program = 'test/dist/test/mutants/main.js';
 
@@ -106,16 +106,4 @@ test('a table with a surviving mutant is not complete', () => {
   expect(survived.complete).toBe(false);
   expect(survived.text).toContain('**SURVIVED**');
   expect(tableOf([bug], [], 10).complete).toBe(false);
-});
-
-test('withTable replaces only the section about mutants', () => {
-  const page = '# Tests\n\n## Simulator\n\nhours\n';
-  const first = withTable(page, 'one');
-  expect(first).toContain('hours\n\n## Mutants\n');
-  const second = withTable(`${first}\n## Chaos\n\nfaults\n`, 'two');
-  expect(second).toContain('hours\n');
-  expect(second).toContain('\n## Chaos\n\nfaults\n');
-  expect(second).not.toContain('\none\n');
-  expect(second.match(/## Mutants/g)).toHaveLength(1);
-  expect(withTable(second, 'two')).toBe(second);
 });

@@ -15,8 +15,6 @@ export interface MutantOptions {
   readonly jobs: number;
   /** Overrides the catcher of every mutant. */
   readonly catcher: Catcher | undefined;
-  /** Whether to write the table to test/README.md. */
-  readonly write: boolean;
 }
 
 export const usage = `usage: npm run mutants -- [options]
@@ -27,7 +25,6 @@ export const usage = `usage: npm run mutants -- [options]
   --seconds S    processor time for each mutant (300 without --seeds)
   --catcher C    instead of its own: ${catchers.join(', ')}
   --jobs N       processes at a time (2)
-  --write        write the table into test/README.md
 `;
 
 export function parseOptions(args: readonly string[]): MutantOptions {
@@ -41,14 +38,9 @@ export function parseOptions(args: readonly string[]): MutantOptions {
       seconds: { type: 'string' },
       jobs: { type: 'string', default: '2' },
       catcher: { type: 'string' },
-      write: { type: 'boolean', default: false },
     },
   });
   const only = values.only.split(',').filter((name) => name !== '');
-  if (values.write && (only.length > 0 || values.rules))
-    throw new RangeError(
-      '--write needs all classes, so it cannot be combined with --only or --rules',
-    );
   return {
     only,
     rules: values.rules,
@@ -57,7 +49,6 @@ export function parseOptions(args: readonly string[]): MutantOptions {
     seconds: numberOf(values.seconds ?? (values.seeds === undefined ? '300' : '36000'), 'seconds'),
     jobs: Math.max(1, numberOf(values.jobs, 'jobs')),
     catcher: catcherOf(values.catcher),
-    write: values.write,
   };
 }
 

@@ -36,7 +36,7 @@ function inconclusiveText(inconclusiveSeeds: readonly number[]): string {
   return `; the original code fails ${inconclusiveSeeds.join(', ')}`;
 }
 
-/** Returns the table for test/README.md, and whether every class is either caught or impossible. */
+/** Returns a table of the outcomes, and whether every class is either caught or impossible. */
 export function tableOf(
   classes: readonly BugClass[],
   outcomes: readonly Outcome[],
@@ -78,32 +78,4 @@ function rowOf({ title }: BugClass, { mutant, finding }: Outcome): string {
 
 function secondsOf(ms: number): string {
   return (ms / 1000).toFixed(1);
-}
-
-const heading = '## Mutants';
-const introduction = `
-\`npm run mutants\` reintroduces bugs from each class that real consensus systems have shipped,
-one at a time. It searches for the first seed at which the mutant violates an invariant and
-the original code doesn't. The simulator runs the original until 30 simulated seconds after
-the violation. A mutant is an exact replacement in the compiled code of one
-process; \`src/\` contains no switches for it. The command fails if a mutant survives, or if
-the code that it replaces has changed. Mutants are caught by the simulator (\`test/sim\`), or
-by random runs of the Raft core (\`test/sim/core\`) or of routing where the table says "alone".
-\`npm run mutants -- --only B4 --seed N\` repeats a row, and \`npm run mutants -- --write\`
-updates this section. With \`--rules\`, the command searches for the mutants that break a single
-rule. All mutants are in \`test/mutants/*-mutants.ts\`.
-
-A mutant of the simulator never names a seed, because any change gives that seed another run.
-Its \`profile\` names the faults and clients that the bug needs. A race that new seeds don't
-reach within minutes gets a scripted story in \`test/mutants/stories.ts\` instead.
-`;
-
-/** Returns the page with an updated section about mutants, which is added at the end if missing. */
-export function withTable(page: string, table: string): string {
-  const section = `${heading}\n${introduction}\n${table}\n`;
-  const at = page.indexOf(`${heading}\n`);
-  if (at === -1) return `${page.trimEnd()}\n\n${section}`;
-  const next = page.indexOf('\n## ', at + heading.length);
-  const rest = next === -1 ? '' : page.slice(next);
-  return `${page.slice(0, at)}${section}${rest}`;
 }
