@@ -181,7 +181,8 @@ export class Users {
   /** Returns the users whose rules differ from those of a file, or that only one side has. */
   namesDifferingFrom(file: UserMap): readonly ByteString[] {
     const ofFile = this.#withPassword(new Map([[defaultUserName, FIRST_USER], ...file]));
-    const current = this.all;
+    // The changes of this start don't count, because other nodes may still lack them.
+    const current = this.#withPassword(this.#usersOf(this.#stored));
     const rulesIn = (users: UserMap, name: ByteString): ByteString | undefined => {
       const user = users.get(name);
       return user && sortedRulesOf(user);
