@@ -273,6 +273,8 @@ test('a server keeps rules for missing commands, and warns if the ACL file diffe
   expect(await logOfStart()).not.toContain('ACL file differs');
   expect(await logOfStart()).not.toContain('ACL file differs');
   write('users.acl', admin);
+  expect(await logOfStart()).not.toContain('ACL file differs');
+  write('users.acl', `${admin}user former on >b\n`);
   expect(await logOfStart()).toMatch(/warn +the ACL file differs .* users=\["former"\]/);
   write('users.acl', '');
   expect(await logOfStart()).toContain('the ACL file contains no users');

@@ -350,6 +350,11 @@ const limitRows: Readonly<Record<string, readonly (readonly string[])[]>> = {
       "The doctor doesn't report any more stuck locks until it has room to track them.",
     ],
     [
+      'Removed passwords that no start brings back',
+      count(limits.retiredLoginCountMax),
+      'The cluster forgets the oldest ones.',
+    ],
+    [
       'Users',
       count(limits.userCountMax),
       '`ACL SETUSER` creates no further user. A users file may have more.',
