@@ -123,8 +123,9 @@ export class ByteWriter {
   varint(value: number): void {
     this.#reserve(10);
     let rest = value;
+    // `&` keeps the low bits of any safe integer, and is much faster than `%`. `>>>` needs 32 bits.
     while (rest >= 0x80000000) {
-      this.#buffer[this.#length++] = (rest % 128) | 0x80;
+      this.#buffer[this.#length++] = (rest & 0x7f) | 0x80;
       rest = Math.floor(rest / 128);
     }
     while (rest >= 0x80) {

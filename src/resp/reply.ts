@@ -243,8 +243,17 @@ function encodeScalar2(reply: Scalar): ByteString {
 }
 
 function encodeInteger(value: number | bigint): ByteString {
-  return (typeof value === 'number' ? smallIntegers[value] : undefined) ?? `:${value}\r\n`;
+  if (typeof value === 'bigint' || value < 0) return `:${value}\r\n`;
+  // V8 would look up a token as the name of a property, and add that name to its string table.
+  if (value < smallIntegers.length) return smallIntegers[value] ?? `:${value}\r\n`;
+  if (value < 1e6 || !Number.isSafeInteger(value)) return `:${value}\r\n`;
+  // V8 prints a token like a fraction, which is slow. Its millions rarely change, so V8 caches them.
+  const millions = Math.floor(value / 1e6);
+  const rest = (value - millions * 1e6) | 0;
+  return `:${millions}${threeDigits[(rest / 1000) | 0]}${threeDigits[rest % 1000]}\r\n`;
 }
+
+const threeDigits = Array.from({ length: 1000 }, (_, value) => `${value}`.padStart(3, '0'));
 
 function encodeBulk(value: ByteString): ByteString {
   return `${bulkHeads[value.length] ?? `$${value.length}\r\n`}${value}\r\n`;

@@ -1,5 +1,6 @@
 import { limits } from '../../src/base/limits.ts';
 import { Connection } from '../../src/connection/connection.ts';
+import { tokenFloorAt } from '../../src/recovery/clock-tokens.ts';
 import { PairNames } from '../bench/pair-load.ts';
 import { type Pair, type PairName, pairOf } from '../bench/pairs.ts';
 import { requestOf } from '../harness/request.ts';
@@ -36,9 +37,13 @@ export class Load {
   readonly #pair: Pair;
   readonly #names = Array.from({ length: clientCount }, (_, client) => new PairNames(client));
   readonly #sockets: readonly Socket[];
+  /** Tokens follow the clock, as by default. It advances with each batch of requests. */
+  #wallMs = Date.UTC(2027, 0, 1);
 
   constructor(plan: LoadPlan) {
-    this.#cluster = new SmallCluster({ ...plan, keepsObserver: true, hasFullTables: true }).lead(1);
+    const tokenFloor = (): number => tokenFloorAt(this.#wallMs);
+    const likeProduct = { keepsObserver: true, hasFullTables: true, tokenFloor };
+    this.#cluster = new SmallCluster({ ...plan, ...likeProduct }).lead(1);
     this.#pair = pairOf(plan.pair);
     const loader = this.#cluster.node(1).open();
     for (const script of this.#pair.scripts) loader.ask('SCRIPT', 'LOAD', script);
@@ -80,6 +85,7 @@ export class Load {
 
   /** @param requests one for each client */
   #send(requests: readonly Buffer[]): void {
+    this.#wallMs += 1;
     for (const { connection, client } of this.#sockets) {
       const bytes = requests[client];
       if (bytes !== undefined) connection.read(bytes, bytes.length);

@@ -48,6 +48,8 @@ export interface SmallNodeOptions {
   readonly noticesPauses?: boolean;
   /** Whether the node remembers as many writes and lock events as in the product. */
   readonly hasFullTables?: boolean;
+  /** See `KeyspaceOptions`. Without it, tokens count from 1. */
+  readonly tokenFloor?: () => number;
 }
 
 const realCommands = createCommandTable(allCommands);
@@ -94,7 +96,7 @@ export class SmallNode {
     const server = this.#createServer(config, options);
     this.server = server;
     const count = cluster.partitionCount + 1;
-    const open = () => Array.from({ length: count }, (_, number) => this.#openPartition(number));
+    const open = () => Array.from({ length: count }, (_, at) => this.#openPartition(at, options));
     const partitions = options.hasFullTables ? open() : withSmallTables(open);
     this.partitions = partitions;
     const parts = { commands, server, turn, wallMs: () => this.wallMs };
@@ -239,7 +241,7 @@ export class SmallNode {
     return engine;
   }
 
-  #openPartition(number: number): Partition {
+  #openPartition(number: number, { tokenFloor }: SmallNodeOptions): Partition {
     const { prng } = this.cluster;
     const ids = [...new Set([...this.cluster.ids, this.id])];
     const { subscriptions, tracking, users } = this.server;
@@ -262,6 +264,7 @@ export class SmallNode {
       keyspace: new Keyspace(new CommittedState(16), {
         leaseGuardPercent: 0,
         ttlMsMax: () => this.cluster.ttlMsMax,
+        tokenFloor,
       }),
       appliedIndex: start.index,
       appliedTerm: start.term,

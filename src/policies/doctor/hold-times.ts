@@ -29,7 +29,7 @@ interface Endings {
 }
 
 const releasedCountMin = 3;
-const recentIdCount = 512;
+const recentIdCount = 2 ** 9;
 const sampleCount = 32;
 const slowKeyCount = 16;
 
@@ -104,7 +104,7 @@ export class HoldTimes {
 
   patternHashOf({ key, token }: Lease): number {
     const ids = this.#recentIds;
-    const at = 2 * (token % recentIdCount);
+    const at = 2 * (token & (recentIdCount - 1));
     if (ids[at] !== token) {
       ids[at] = token;
       ids[at + 1] = patternHashOf(key);
