@@ -32,6 +32,7 @@ tls:
 # itself sets the addresses, the data folder, the secrets and the certificate.
 settings:
   # Tokens follow the clock, so they grow even if all volumes are lost. They need a 64-bit column.
+  # That is the default, but nodes of 0.10.0 need this line.
   tokens-above: now
 
 # The volume of each node. Kubernetes doesn't allow a change after the installation.
@@ -84,5 +85,5 @@ backups:
   # The name of a PersistentVolumeClaim that you have created. If this is empty, no backups are made.
   claim: ''
   schedule: '17 * * * *'
-  # How many of the newest files to keep.
+  # How many of the newest dated files to keep. The last backup of an earlier cluster always stays.
   keep: 48

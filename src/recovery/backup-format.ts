@@ -116,6 +116,13 @@ export function decodeHeader(record: Buffer): BackupHeader {
   return { clusterId, createdAtMs, checkpoints, tails };
 }
 
+/** Returns the cluster ID in the first bytes of a backup file, unless it is damaged. */
+export function findClusterId(start: Buffer): string | undefined {
+  // The header's length, its version and the length of the ID come first.
+  const offset = backupMagic.length + 4 + 1 + 1;
+  return /^[0-9a-f]{32}/.exec(start.toString('latin1', offset, offset + 32))?.[0];
+}
+
 /** Keeps only the time of an entry without effects, because a restore chooses new members. */
 export function encodeEntry({ kind, timeMs, payload }: SavedEntry): Buffer {
   const writer = new ByteWriter(16 + payload.length);

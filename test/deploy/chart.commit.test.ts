@@ -1,14 +1,21 @@
-import { describe, expect, test } from 'vitest';
+import { execFile } from 'node:child_process';
+import { mkdtemp, readdir, readFile, rm } from 'node:fs/promises';
+import { tmpdir } from 'node:os';
+import { join } from 'node:path';
+import { promisify } from 'node:util';
+import { describe, expect, onTestFinished, test } from 'vitest';
 import { parseAllDocuments } from 'yaml';
 import { Config, readSettings, unknownVariables } from '../../src/config/config.ts';
 import { chosenSettings } from '../../src/config/config-table.ts';
 import { splitPatterns } from '../../src/config/key-patterns.ts';
 import { fencepostVersion } from '../../src/telemetry/version.ts';
+import { fencepostCommand } from '../harness/product.ts';
 import { lacks } from '../harness/requirements.ts';
+import { startServer } from '../harness/server-process.ts';
 import { helm } from './helm.ts';
 import { flagsOfChart } from './values-schema.ts';
 
-/* These tests only render the chart. `npm run guests -- kubernetes` runs it. */
+/* These tests render the chart. `npm run guests -- kubernetes` runs it. */
 
 function render(values: object, ...flags: string[]) {
   const text = helm(['template', 'locks', '--namespace', 'shop', ...flags], values);
@@ -160,6 +167,29 @@ describe.skipIf(lacks('helm'))('with its options, the chart', () => {
         containers: [{ image: 'registry.example:5000/fencepost:20261231' }],
       });
     }
+  });
+
+  test("prunes its backups, but never a lost cluster's last one", async () => {
+    const [job] = render({ backups: { claim: 'backups', keep: 1 } })('CronJob');
+    const [, flags, script] = job.spec.jobTemplate.spec.template.spec.containers[0].command;
+    const cwd = await mkdtemp(join(tmpdir(), 'fencepost-chart-'));
+    onTestFinished(() => rm(cwd, { recursive: true }));
+    const backUpNewServer = async (...dates: readonly string[]): Promise<void> => {
+      const server = await startServer();
+      onTestFinished(async () => void (await server.stop()));
+      const program = `"${process.execPath}" "${fencepostCommand}" "$@" --port ${server.port}`;
+      for (const date of dates) {
+        const functions = `fencepost() { ${program}; }; date() { echo ${date}; }`;
+        await promisify(execFile)('sh', [flags, `${functions}\n${script}`], { cwd });
+      }
+    };
+    await backUpNewServer('1Z');
+    const last = await readFile(join(cwd, 'locks-fencepost.1Z.backup'));
+    await backUpNewServer('2Z', '3Z');
+    const names = await readdir(cwd);
+    expect(names.filter((name) => name.includes('Z'))).toEqual(['locks-fencepost.3Z.backup']);
+    const files = await Promise.all(names.map((name) => readFile(join(cwd, name))));
+    expect(files.filter((bytes) => bytes.equals(last))).toHaveLength(1);
   });
 
   test('restricts every alert to the job that the ServiceMonitor sets', () => {

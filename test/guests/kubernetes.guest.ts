@@ -218,6 +218,7 @@ describe('faults', () => {
     await underLoad(async () => {
       await expect(paste('kubernetes-restore')).rejects.toThrow('locks.backup is not a file');
       await paste('new.backup');
+      await desk('mv locks.*Z.backup locks.backup');
       await expect(restore('fencepost locks.backup')).rejects.toThrow(/suggest -w 86\d{3}\./);
       await desk('truncate --size -1 locks.backup');
       await expect(paste('kubernetes-restore')).rejects.toThrow(/incomplete.*are unchanged/s);
@@ -230,6 +231,7 @@ describe('faults', () => {
       await call('SET', 'state', 'saved');
       await call('ACL', 'SETUSER', 'retired', 'on', '>leaked');
       await paste('new.backup');
+      await desk('mv locks.*Z.backup locks.backup');
       await call('SET', 'state', 'later');
       await call('ACL', 'DELUSER', 'retired');
       await call('ACL', 'SETUSER', 'app', 'on', '>first', '~é"*', '+@lock');

@@ -19,13 +19,18 @@ spec:
           containers:
             - name: backup
               workingDir: /backups
-              # `backup` verifies the new file. Only then are old ones deleted.
+              # `backup` verifies the new file. Only then are old ones deleted. It always writes the
+              # same name, because it then keeps the last backup of a cluster that has been lost.
               command:
                 - sh
                 - -ec
                 - |
                   rm -f {{ $name }}.*Z.backup.incomplete
-                  fencepost backup --timeout 1m "{{ $name }}.$(date -u +%Y%m%dT%H%M%SZ).backup"
+                  dated={{ $name }}.$(date -u +%Y%m%dT%H%M%SZ).backup
+                  fencepost backup --timeout 1m {{ $name }}.backup
+                  cp {{ $name }}.backup "$dated.incomplete"
+                  sync "$dated.incomplete"
+                  mv "$dated.incomplete" "$dated"
                   set -- {{ $name }}.*Z.backup
                   while [ $# -gt {{ int .Values.backups.keep }} ]; do rm "$1"; shift; done
                   ls -l "$@"

@@ -18,6 +18,7 @@ import { publishDraft } from '../../store/replace-file.ts';
 import { chooseNode, closeAfter, type NodeFailure } from '../choose-node.ts';
 import { formatTable, type Output } from '../output.ts';
 import { shellWord } from '../setup/settings.ts';
+import { describeKept, keepOtherBackup } from './keep-backup.ts';
 import { describeSuggestion } from './lease-wait.ts';
 
 /**
@@ -31,8 +32,10 @@ export async function backup(
   source: ClientOptions | string,
   output: Output,
 ): Promise<void> {
+  const pieces = typeof source === 'string' ? backUpStopped(source) : piecesFrom(source);
+  let kept: string | undefined;
   try {
-    await saveBackup(file, typeof source === 'string' ? backUpStopped(source) : piecesFrom(source));
+    kept = await saveBackup(file, pieces);
   } catch (failure) {
     if (failure instanceof ClusterDownError) failure.message += survivorsAdvice;
     throw failure;
@@ -40,7 +43,10 @@ export async function backup(
   if (file === '-') return;
   const { size: bytes } = fs.statSync(file);
   const note = typeof source === 'string' ? folderNote + restoreAdvice(file) : '';
-  output.print({ file, bytes }, `saved ${bytes} bytes to ${file}${note}`);
+  output.print(
+    { file, bytes, kept },
+    `saved ${bytes} bytes to ${file}${describeKept(kept)}${note}`,
+  );
 }
 
 const folderNote =
@@ -57,11 +63,18 @@ export function restoreAdvice(file: string): string {
 
 const survivorsAdvice = '; if most of the nodes are lost for good, add --from-survivors';
 
-/** An incomplete copy never gets the final name. */
-export async function saveBackup(file: string, pieces: AsyncIterable<Buffer>): Promise<void> {
+/**
+ * Writes a backup. An incomplete copy never gets the final name.
+ *
+ * @returns the new name of the previous file, if that is a backup of another cluster
+ */
+export async function saveBackup(
+  file: string,
+  pieces: AsyncIterable<Buffer>,
+): Promise<string | undefined> {
   const draft = `${file}.incomplete`;
   try {
-    if (file === '-') return await pipeline(pieces, process.stdout, { end: false });
+    if (file === '-') return void (await pipeline(pieces, process.stdout, { end: false }));
     // Other users must not be able to read the clients' data.
     const target = await open(draft, 'w', 0o600);
     try {
@@ -71,7 +84,9 @@ export async function saveBackup(file: string, pieces: AsyncIterable<Buffer>): P
       await target.close();
     }
     await verifyBackup(draft);
+    const kept = await keepOtherBackup({ file, draft });
     publishDraft(nodeDisk, { file, draft });
+    return kept;
   } catch (failure) {
     if (file !== '-') fs.rmSync(draft, { force: true });
     throw failure instanceof ReplyError ? failure : diskError(failure, `writing ${file}`);

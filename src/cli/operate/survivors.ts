@@ -19,6 +19,7 @@ import { withLoginHint, writeError } from '../exit-codes.ts';
 import type { Output } from '../output.ts';
 import { shellWord } from '../setup/settings.ts';
 import { download, pieceMsDefault, restoreAdvice, saveBackup } from './backup.ts';
+import { describeKept } from './keep-backup.ts';
 
 /** Most of the listed machines are expected to be silent. */
 const connectMsDefault = 10_000;
@@ -83,14 +84,15 @@ async function save(file: string, results: (Survivor | LeftOut)[], output: Outpu
       `${file} is more recent than these nodes' data; ${advice}`,
     );
   }
-  await saveBackup(file, pieces);
+  const kept = await saveBackup(file, pieces);
   const report = describe(survivors, combination);
   if (file === '-') return void process.stderr.write(`${report}\n`);
   const { size: bytes } = fs.statSync(file);
   const time = new Date(createdAtMs).toISOString();
+  const advice = isComplete ? '' : restoreAdvice(file);
   output.print(
-    { file, bytes, complete: isComplete, time, sources, leftOut },
-    `saved ${bytes} bytes to ${file}\n${report}${isComplete ? '' : restoreAdvice(file)}`,
+    { file, bytes, kept, complete: isComplete, time, sources, leftOut },
+    `saved ${bytes} bytes to ${file}${describeKept(kept)}\n${report}${advice}`,
   );
 }
 

@@ -1,5 +1,5 @@
 import { once } from 'node:events';
-import { mkdir, mkdtemp, readdir, readFile, rm, writeFile } from 'node:fs/promises';
+import { mkdir, mkdtemp, readdir, readFile, rm, stat, writeFile } from 'node:fs/promises';
 import { createServer } from 'node:net';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
@@ -107,7 +107,7 @@ describe('a backup of a running server', () => {
   test('is restored with another number of partitions and larger tokens', async () => {
     const data = join(folder, 'restored');
     // As if the backup had been restored before.
-    const above = ['--tokens-above', String(2 ** 40 + 1)];
+    const above = ['--tokens-above', String(2 ** 45)];
     await run('restore', file, '--data', data, '--partitions', '2', ...above);
     const client = await start([], data);
     const numbers = ['{n}:first', '{n}:second'].map((key) => client.send('GET', key));
@@ -126,7 +126,7 @@ describe('a backup of a running server', () => {
     expect(await client.send('HGET', 'hash', 'field')).toBe('value');
     expect(await client.send('LRANGE', 'queue', '0', '-1')).toEqual(many);
     expect(await client.send('KLOCK', 'many', 'late', '1000', 'LIMIT', '50')).toBeNull();
-    expect(await client.send('KEXTEND', 'many', 'owner 49', '1000')).toBeGreaterThan(2 ** 41);
+    expect(await client.send('KEXTEND', 'many', 'owner 49', '1000')).toBeGreaterThan(2 ** 45);
     expect(await client.send('KFENCE', 'resource', '76')).toBe(0);
     expect(await client.send('KREAD', 'state')).toBe('two\r\nlines');
     expect(await client.send('EVALSHA', sha1, '1', 'forever')).toBe('me');
@@ -138,7 +138,7 @@ describe('a backup of a running server', () => {
       client.send('KLOCK', 'new', 'worker', '60000'),
       ...permits,
     ]);
-    for (const token of renewed) expect(token).toBeGreaterThan(2 ** 41);
+    for (const token of renewed) expect(token).toBeGreaterThan(2 ** 45);
     expect(renewed[2]).not.toBe(renewed[3]);
   });
 
@@ -196,6 +196,36 @@ describe('a backup of a running server', () => {
       stderr: expect.stringContaining('damaged or incomplete'),
     });
   });
+});
+
+test('a backup keeps each file of another cluster, and replaces one of its own', async () => {
+  const backups = await mkdtemp(join(folder, 'backups-'));
+  const target = join(backups, 'locks.backup');
+  const dataFolder = join(folder, 'stopped');
+  await start([], dataFolder);
+  await servers.pop()?.stop();
+  await start([]);
+  const running = ['--port', `${servers[0]?.port}`];
+  await writeFile(target, '');
+  expect((await run('backup', target, ...running)).stdout).not.toContain('kept');
+  expect((await run('backup', target, ...running)).stdout).not.toContain('kept');
+
+  const kept = new Map<string, Buffer>();
+  const stopped = ['--from-folder', dataFolder];
+  // The third backup finds the name for the running server's file taken.
+  for (const source of [stopped, [...running, '--from-survivors'], stopped, running]) {
+    const previous = await readFile(target);
+    const { cluster } = JSON.parse((await run('backup', '--check', target, '--json')).stdout);
+    const name = `locks.${cluster}${kept.size < 2 ? '' : '.2'}.backup`;
+    const { stdout } = await run('backup', target, ...source);
+    expect(stdout).toContain(`another cluster, and was kept as ${join(backups, name)}`);
+    kept.set(name, previous);
+  }
+  expect((await readdir(backups)).sort()).toEqual([...kept.keys(), 'locks.backup'].sort());
+  for (const [name, bytes] of kept) {
+    expect(await readFile(join(backups, name))).toEqual(bytes);
+    expect((await stat(join(backups, name))).mode & 0o777).toBe(0o600);
+  }
 });
 
 test('only one client at a time takes a backup, until it disconnects', async () => {
@@ -271,7 +301,7 @@ test('a cluster that lost its majority continues from the data folder of one nod
     await restored.end(1, 'SIGKILL');
     await eventually('the others still know the lock', 10_000, async () => {
       const renewed = await restored.ask(3, 'KLOCK', 'held', 'worker', '600000');
-      return Number(renewed) > token + 2 ** 39 ? true : undefined;
+      return Number(renewed) > token ? true : undefined;
     });
     expect(await restored.ask(3, 'KLOCK', 'held', 'other', '1000')).toBeNull();
   } finally {
