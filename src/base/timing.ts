@@ -52,10 +52,12 @@ export const timing = {
   steadyMsMax: 600_000,
   /** Longer than it takes until a node has restarted and leads again. */
   leaderReturnMs: 10_000,
-  /** A wall clock that is further from the median of the nodes' clocks causes a warning. */
+  /** A wall clock that is further from the median of the nodes' clocks counts as wrong. */
   clockOffsetMsMax: 1_000,
   /** A longer round trip measures a peer's clock too inexactly for that. */
   clockRoundTripMsMax: 500,
+  /** A correction of the wall clock ignores smaller changes, so that TIME and expiries are steady. */
+  clockJitterMs: 20,
   /** A measurement of a peer's clock counts for this long. */
   clockSampleMs: 5_000,
   /** Interval at which a node creates the file `original` again (`recovery/folder-mark.ts`). */

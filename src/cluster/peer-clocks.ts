@@ -1,4 +1,5 @@
 import { timing } from '../base/timing.ts';
+import { clockCorrectionMs } from '../commands/server/clock-comparison.ts';
 import { type ControlMessage, encodeControl } from './control-message.ts';
 import type { Health } from './health.ts';
 
@@ -32,7 +33,8 @@ interface Peers {
 }
 
 /**
- * Measures the peers' wall clocks against this node's, for warnings only (design/time.md).
+ * Measures the peers' wall clocks against this node's, for warnings and for the majority's time
+ * (design/time.md).
  *
  * A time in the health report wouldn't be enough, because a delayed report looks like a slow clock.
  * A peer reads its clock during a probe's round trip, so a short round trip bounds the error.
@@ -41,6 +43,8 @@ export class PeerClocks {
   readonly #options: PeerClocksOptions;
   readonly #cluster: Peers;
   readonly #samples = new Map<number, { readonly offsetMs: number; readonly untilMs: number }>();
+  #correctionMs = 0;
+  #wallOffsetMs: number | undefined;
 
   constructor(options: PeerClocksOptions, cluster: Peers) {
     this.#options = options;
@@ -53,6 +57,30 @@ export class PeerClocks {
     const sample = this.#samples.get(nodeId);
     if (sample === undefined || !this.#canAnswer(nodeId)) return undefined;
     return this.#options.monotonicMs() < sample.untilMs ? sample.offsetMs : undefined;
+  }
+
+  /** What to add to this node's wall clock for Unix times that clients send or get. */
+  get correctionMs(): number {
+    return this.#correctionMs;
+  }
+
+  /**
+   * Updates `correctionMs`. Called at each tick.
+   *
+   * @param wallOffsetMs how far this node's wall clock is ahead of its monotonic clock
+   */
+  followMajority(wallOffsetMs: number): void {
+    const stepMs = wallOffsetMs - (this.#wallOffsetMs ?? wallOffsetMs);
+    this.#wallOffsetMs = wallOffsetMs;
+    // Once NTP has set the clock, the old measurements would correct it a second time.
+    if (Math.abs(stepMs) > timing.clockOffsetMsMax) {
+      this.#samples.clear();
+      this.#correctionMs = 0;
+    }
+    const self = this.#options.nodeId;
+    const ids = [self, ...this.#samples.keys()];
+    const nodes = ids.map((nodeId) => ({ nodeId, clockOffsetMs: this.findOffsetMs(nodeId) }));
+    this.#correctionMs = clockCorrectionMs(nodes, { self, previousMs: this.#correctionMs });
   }
 
   /** Called about once a second. */

@@ -63,6 +63,8 @@ interface Call {
   readonly expiresMs: number;
   /** `EPHEMERAL`, or nothing. */
   readonly options: readonly string[];
+  /** Returns the time that TIME would. */
+  readonly unixMs: () => number;
 }
 
 /** The routes by the last part of their path. */
@@ -85,11 +87,11 @@ const actions: Readonly<Record<string, (call: Call) => Promise<Result>>> = {
     }
     return await notHeld({ call, resource });
   },
-  'get-info': async ({ call, resource }) => {
+  'get-info': async ({ call, resource, unixMs }) => {
     const lock = lockInfoOf(await call('KGET', resource), resource);
     if (lock === null) return resultOf(types.missing);
     const { owner, token, ttlMs } = lock;
-    const expiresAtMs = ttlMs < 0 ? Number.MAX_SAFE_INTEGER : Date.now() + ttlMs;
+    const expiresAtMs = ttlMs < 0 ? Number.MAX_SAFE_INTEGER : unixMs() + ttlMs;
     return {
       ...resultOf(types.found, token),
       owner: encodeOwner(owner ?? ''),
@@ -98,7 +100,7 @@ const actions: Readonly<Record<string, (call: Call) => Promise<Result>>> = {
   },
 };
 
-export function addKahunaRoutes(app: App): void {
+export function addKahunaRoutes(app: App, unixMs: () => number): void {
   const kahuna = new OpenAPIHono<Env>({ defaultHook: app.defaultHook ?? (() => {}) });
   kahuna.onError((failure, c) => respond(c, resultOfFailure(failure), 200));
   for (const [name, action] of Object.entries(actions)) {
@@ -122,6 +124,7 @@ export function addKahunaRoutes(app: App): void {
         owners: ownersOf(encoded),
         expiresMs: Math.ceil(expiresMs),
         options: durability === 0 ? ['EPHEMERAL'] : [],
+        unixMs,
       });
       return c.json(result, 200);
     });

@@ -13,6 +13,8 @@ export interface Backend {
   readonly connect: (client: ClientEnd, socket: Socket) => ServerEnd | undefined;
   /** Returns whether clients need no password. */
   readonly isOpen: () => boolean;
+  /** Returns what to add to this node's wall clock to get the time of most nodes. */
+  readonly clockCorrectionMs?: () => number;
   /** Reports a request that got status 503 from the HTTP port itself, not from a command. */
   readonly onBusy?: (
     socket: Socket,

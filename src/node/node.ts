@@ -282,6 +282,7 @@ export class RunningNode {
       commands: options.commands,
       server: options.server,
       wallMs: () => clock.wallMs,
+      clockCorrectionMs: () => this.#cluster?.cluster.clocks.correctionMs ?? 0,
       beginTurn: () => loop.beginCommand(),
       turn: this.turn,
       ...(this.#cluster && { cluster: this.#cluster.peers }),
@@ -308,7 +309,7 @@ export class RunningNode {
     return this.#cluster?.administer;
   }
 
-  /** Why `--tokens-above now` gives no protection; undefined if it does, or isn't set. */
+  /** Why the clock gives tokens no protection; undefined if it does, or is turned off. */
   get tokenWarning(): string | undefined {
     if (this.#options.tokensFollowClock !== true) return undefined;
     const tokens = this.partitions.map(({ keyspace }) => keyspace.committed.lastToken);
@@ -408,6 +409,7 @@ export class RunningNode {
 
   #tick(): void {
     this.#clock.followWallClock();
+    this.#cluster?.cluster.clocks.followMajority(this.#clock.wallMs - this.#clock.monotonicMs);
     this.#loop.tick();
     if (this.#failed) return;
     this.#overload.tick();
@@ -448,7 +450,7 @@ export class RunningNode {
     const hasChanged = (warning !== undefined) !== this.#loggedTokenWarning;
     this.#loggedTokenWarning = warning !== undefined;
     this.#nextTokenCheckMs = monotonicMs + (hasChanged && warning !== undefined ? 60_000 : 0);
-    const recovered = "tokens follow this node's clock again, so --tokens-above now protects them";
+    const recovered = "tokens follow this node's clock again, so they would survive a loss of data";
     if (hasChanged) this.#options.log(warning ?? recovered, {}, 'warn');
   }
 

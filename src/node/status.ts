@@ -194,6 +194,7 @@ export function clusterView(options: {
       return Math.min(...partitions.map(({ raft }) => raft.configuration.voters.length));
     },
     predecessors: () => cluster.predecessors,
+    clockCorrectionMs: () => cluster.clocks.correctionMs,
     nodes: () => nodesOf(cluster, partitions, nodeId),
     groups: () => partitions.map((partition) => groupOf(partition, cluster, partitions.length - 1)),
     blockingReasons: (id) => {

@@ -56,6 +56,8 @@ export interface RouterOptions {
   readonly server: PolicyHost;
   /** The wall-clock time of the turn, in ms since the Unix epoch. */
   readonly wallMs: () => number;
+  /** What commands add to `wallMs`, so that a Unix time means the same on every node. */
+  readonly clockCorrectionMs?: () => number;
   /** Starts the node's turn if none is open, and sets the time of every partition. */
   readonly beginTurn: () => void;
   readonly turn: Turn;
@@ -104,7 +106,8 @@ export class Router {
   constructor(options: RouterOptions) {
     const { server, turn, cluster = NO_PEERS } = options;
     const clock = this.#clock;
-    const partitions = new PartitionMap(options.partitions, { ...options, cluster });
+    const wallMs = (): number => options.wallMs() + (options.clockCorrectionMs?.() ?? 0);
+    const partitions = new PartitionMap(options.partitions, { ...options, cluster, wallMs });
     const execution = new Execution({ ...options, partitions, nodeId: cluster.nodeId });
     const gate = new ScriptGate({
       meta: partitions.meta.partition,

@@ -139,6 +139,7 @@ export class HttpPort {
     this.#backend = {
       connect: (client, socket) => listener.connect(client, socket, earliestMs.get(socket)),
       isOpen: () => listener.isOpen,
+      clockCorrectionMs: () => sources.cluster().clockCorrectionMs?.() ?? 0,
       onBusy: ({ remoteAddress = '', remotePort }, request) =>
         listener.observer.httpBusy({ ...request, client: textOf(remoteAddress, remotePort) }),
       checks,

@@ -12,8 +12,10 @@ export interface ClockComparison {
   readonly warning: string | undefined;
 }
 
+type MeasuredNode = Pick<ClusterNode, 'nodeId' | 'clockOffsetMs'>;
+
 /** Compares each clock with the median, so that a node with a wrong clock names itself too. */
-export function compareClocks(nodes: readonly ClusterNode[]): ClockComparison {
+export function compareClocks(nodes: readonly MeasuredNode[]): ClockComparison {
   const clocks = distancesFromMedian(nodes);
   const differing = clocks.filter(({ aheadMs }) => Math.abs(aheadMs) > timing.clockOffsetMsMax);
   const agreeingIds = idsOf(clocks.filter((clock) => !differing.includes(clock)));
@@ -32,6 +34,29 @@ export function compareClocks(nodes: readonly ClusterNode[]): ClockComparison {
   return { trustedIds: [], suspectIds: idsOf(clocks), warning };
 }
 
+/**
+ * Returns what node `self` must add to its wall clock to get the majority's time; 0 if its clock is
+ * one of the majority's.
+ *
+ * @param previousMs the last result for the same wall clock
+ */
+export function clockCorrectionMs(
+  nodes: readonly MeasuredNode[],
+  { self, previousMs }: { readonly self: number; readonly previousMs: number },
+): number {
+  const { trustedIds } = compareClocks(nodes);
+  // Suppose that one of the two correct nodes stops. No majority is left, but the time must not
+  // jump back to the wrong clock. So the node then follows the clocks that it has agreed with.
+  const followed = nodes.filter(({ nodeId, clockOffsetMs = Number.POSITIVE_INFINITY }) =>
+    trustedIds.length > 1
+      ? trustedIds.includes(nodeId)
+      : Math.abs(clockOffsetMs - previousMs) <= timing.clockOffsetMsMax,
+  );
+  if (idsOf(followed).includes(self)) return 0;
+  const offsetMs = findMedianOffsetMs(followed) ?? previousMs;
+  return Math.abs(offsetMs - previousMs) > timing.clockJitterMs ? Math.round(offsetMs) : previousMs;
+}
+
 /** Describes the peers' token warnings. Any node may lead after a loss, so each clock counts. */
 export function findPeerTokenWarning(
   nodes: readonly ClusterNode[],
@@ -41,25 +66,28 @@ export function findPeerTokenWarning(
     nodes.filter(({ nodeId, hasTokenWarning }) => hasTokenWarning && nodeId !== self),
   );
   if (ids.length === 0) return undefined;
-  const result = '--tokens-above now gives no protection';
   // After a grant by a leader with a fast clock, the warnings come from the correct nodes.
   if (compareClocks(nodes).trustedIds.some((id) => ids.includes(id))) {
     const advice = 'see docs/operate/token-safety.md#if-the-protection-is-off';
     const cause = 'tokens are ahead of the time on most nodes';
-    return `${cause}, so ${result} against a loss of data; ${advice}`;
+    return `${cause}, so the clock gives no protection against a loss of data; ${advice}`;
   }
-  return `${result} with the clock of ${nameNodes(ids)}; see the log there`;
+  return `the clock of ${nameNodes(ids)} gives tokens no protection; see the log there`;
 }
 
 function distancesFromMedian(
-  nodes: readonly ClusterNode[],
+  nodes: readonly MeasuredNode[],
 ): readonly { readonly nodeId: number; readonly aheadMs: number }[] {
-  const offsets = nodes.flatMap(({ clockOffsetMs }) => clockOffsetMs ?? []);
-  offsets.sort((left, right) => left - right);
-  const medianMs = offsets[Math.floor((offsets.length - 1) / 2)] ?? 0;
+  const medianMs = findMedianOffsetMs(nodes) ?? 0;
   return nodes.flatMap(({ nodeId, clockOffsetMs }) =>
     clockOffsetMs === undefined ? [] : { nodeId, aheadMs: clockOffsetMs - medianMs },
   );
+}
+
+function findMedianOffsetMs(nodes: readonly MeasuredNode[]): number | undefined {
+  const offsets = nodes.flatMap(({ clockOffsetMs }) => clockOffsetMs ?? []);
+  offsets.sort((left, right) => left - right);
+  return offsets[Math.floor((offsets.length - 1) / 2)];
 }
 
 function idsOf(nodes: readonly { readonly nodeId: number }[]): readonly number[] {

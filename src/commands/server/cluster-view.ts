@@ -47,7 +47,7 @@ export interface ClusterNode {
   readonly settings?: ReadonlyMap<ByteString, ByteString> | undefined;
   /** How far the member's wall clock is ahead of this node's; undefined while that is unknown. */
   readonly clockOffsetMs?: number | undefined;
-  /** Whether `--tokens-above now` gives no protection with the member's clock. */
+  /** Whether the member's clock gives tokens no protection. */
   readonly hasTokenWarning?: boolean;
   /** The release of Fencepost that the member runs; undefined while that is unknown. */
   readonly version?: string | undefined;
@@ -143,6 +143,8 @@ export interface ClusterView {
   readonly voterCount: number;
   /** Returns the clusters that this one has replaced; see `cluster/predecessors.ts`. */
   predecessors?(): readonly string[];
+  /** Returns what to add to this node's wall clock to get the time of most nodes. */
+  clockCorrectionMs?(): number;
   /** Sorted by node ID. */
   nodes(): readonly ClusterNode[];
   /** Sorted by partition, starting with partition 0. */

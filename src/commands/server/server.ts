@@ -72,7 +72,7 @@ const time: Command = {
   runs: 'session',
   needsOnlyCaller: true,
   execute: ({ server }) => {
-    const micros = server.wallMicros();
+    const micros = server.wallMicros() + 1_000 * (server.cluster?.clockCorrectionMs?.() ?? 0);
     const seconds = Math.floor(micros / 1_000_000);
     return bulks([String(seconds), String(micros - seconds * 1_000_000)]);
   },

@@ -1,5 +1,6 @@
 import { expect, test } from 'vitest';
 import {
+  clockCorrectionMs,
   compareClocks,
   findPeerTokenWarning,
 } from '../../../src/commands/server/clock-comparison.ts';
@@ -24,6 +25,27 @@ test.each([
   expect(comparison.suspectIds).toEqual(suspectIds);
   expect(comparison.warning !== undefined).toBe(suspectIds.length > 0);
 });
+
+test.each([
+  { offsets: [0, 900, 900], previousMs: 0, correctionMs: 0 },
+  { offsets: [0, 0, 9_000], previousMs: 0, correctionMs: 0 },
+  { offsets: [0, 9_000, 9_100], previousMs: 0, correctionMs: 9_000 },
+  { offsets: [0, 0, -9_000, -9_000, -9_000], previousMs: 0, correctionMs: -9_000 },
+  // The measurements vary a little.
+  { offsets: [0, 9_007, 9_012], previousMs: 9_000, correctionMs: 9_000 },
+  // No majority.
+  { offsets: [0, 9_000, undefined], previousMs: 0, correctionMs: 0 },
+  { offsets: [0, 9_000, -9_000], previousMs: 0, correctionMs: 0 },
+  { offsets: [0, 8_500, undefined], previousMs: 9_000, correctionMs: 8_500 },
+  { offsets: [0, undefined, undefined], previousMs: 9_000, correctionMs: 9_000 },
+  // NTP has moved the clock gradually.
+  { offsets: [0, 800, undefined], previousMs: 1_100, correctionMs: 0 },
+])(
+  'the offsets $offsets change a correction of $previousMs ms to $correctionMs ms',
+  ({ offsets, previousMs, correctionMs }) => {
+    expect(clockCorrectionMs(nodesOf(offsets), { self: 1, previousMs })).toBe(correctionMs);
+  },
+);
 
 test('the node with the wrong clock gives the same warning as the others', () => {
   const { warning } = compareClocks(nodesOf([0, 9_000, 9_000]));
