@@ -14,6 +14,7 @@ x-node: &node
     FENCEPOST_REQUIREPASS_FILE: /run/secrets/password
     FENCEPOST_CLUSTER_SECRET_FILE: /run/secrets/cluster-secret
     # Tokens follow the clock, so they grow even if all volumes are lost. They need a 64-bit column.
+    # That is the default, but nodes of 0.10.0 need this line.
     FENCEPOST_TOKENS_ABOVE: now
     # Only for Redlock libraries; see docs/use/redlock.md.
     FENCEPOST_REDLOCK_PORT: '9379'

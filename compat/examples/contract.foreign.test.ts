@@ -46,7 +46,7 @@ describe.each(forms)('a waiter in $title', (form) => {
     const node = await Node.start(form);
     const driver = await node.open();
     const first = driver.hold('app:job', { ...long, waitMs: 0 });
-    expect(await first.token).toBe(1);
+    expect(await first.token).toBeGreaterThan(0);
     expect((await driver.hold('app:job', { ...long, waitMs: 0 }).ended).outcome).toBe('timeout');
     expect(await first.end('finish')).toBe('ok');
     await node.expectClean();
@@ -100,12 +100,13 @@ describe.each(forms)('a waiter in $title', (form) => {
     await node.untilWaiting(1);
     driver.signal('SIGSTOP');
     await node.free('app:job');
-    expect(await node.ask('KLOCK', 'app:job', 'test', '600000', 'WAIT', '20000')).toBe(3);
+    const rival = Number(await node.ask('KLOCK', 'app:job', 'test', '600000', 'WAIT', '20000'));
+    expect(rival).toBeGreaterThan(0);
     driver.signal('SIGCONT');
     await node.untilWaiting(1);
     expect(caller.hasToken).toBe(false);
     await node.free('app:job');
-    expect(await caller.token).toBe(4);
+    expect(await caller.token).toBeGreaterThan(rival);
     expect(await caller.end('finish')).toBe('ok');
     await node.expectClean();
   });
@@ -116,12 +117,12 @@ describe.each(forms)('a holder in $title', (form) => {
     const node = await Node.start(form);
     const driver = await node.open();
     const holder = driver.hold('app:job', { ...long, ttlMs: 4_000 });
-    expect(await holder.token).toBe(1);
+    const token = await holder.token;
     const callers = crowd.map(() => driver.hold('app:job', long));
     await node.untilWaiting(callers.length);
     await delay(5_000);
     expect(String(await node.ask('CLIENT', 'LIST')).match(/user=app/g)?.length).toBeLessThan(10);
-    expect(await holder.write()).toEqual({ token: 1, isLost: false });
+    expect(await holder.write()).toEqual({ token, isLost: false });
     expect(await holder.end('finish')).toBe('ok');
     const outcomes = callers.map((caller) => caller.token.then(() => caller.end('finish')));
     expect(new Set(await Promise.all(outcomes))).toEqual(new Set(['ok']));
@@ -189,7 +190,7 @@ describe.each(forms)('the errors in $title', (form) => {
     await delay(1_000);
     await node.restart();
     expect(await released).toBe('ok');
-    expect(await waiter.token).toBe(2);
+    expect(await waiter.token).toBeGreaterThan(await holder.token);
     expect(await waiter.end('finish')).toBe('ok');
     await node.expectClean();
   });
@@ -224,7 +225,7 @@ describe.each(forms)('the errors in $title', (form) => {
     const second = driver.hold('app:job', short);
     await delay(short.ttlMs + 500);
     expect(await first.end('finish')).toBe('ok');
-    expect(await second.token).toBe(2);
+    expect(await second.token).toBeGreaterThan(await first.token);
     expect(await second.end('finish')).toBe('ok');
     await node.expectClean();
   });

@@ -63,7 +63,8 @@ async function expectTurns(command: readonly string[], folder: string): Promise<
     const env = { FENCEPOST_URL: `redis://127.0.0.1:${port}` };
     const outputs = await Promise.all([1, 2].map(() => run(command, folder, env)));
     const tokens = outputs.map((output) => [...new Set(output.match(/token \d+/g))].join());
-    expect(tokens.sort()).toEqual(['token 1', 'token 2']);
+    for (const token of tokens) expect(token).toMatch(/^token \d+$/);
+    expect(tokens[0]).not.toBe(tokens[1]);
     expect(await askOnce({ port }, ['DBSIZE'], 30_000)).toBe(0);
   });
 }

@@ -63,7 +63,7 @@ groups:
           severity: ticket
         annotations:
           summary: the clock of node {{ $labels.node }} differs from the other clocks
-          description: A node's clock differs from the other nodes' clocks by more than a second. If a node with a fast clock becomes the leader, `--tokens-above now` stops protecting tokens, and locks whose expiry is a Unix time expire early.
+          description: A node's clock differs from the other nodes' clocks by more than a second. If a node with a fast clock becomes the leader, tokens run ahead of the real time, and could repeat after a loss of data.
           runbook: Run `fencepost cluster status` to see the difference. If the clock is far ahead, stop that node until you have corrected it. See docs/operate/token-safety.md#if-a-clock-differs.
       - alert: FencepostTokensUnprotected
         expr: max by (job) (fencepost_tokens_unprotected{job="fencepost"}) > 0
@@ -71,7 +71,7 @@ groups:
         labels:
           severity: ticket
         annotations:
-          summary: tokens could repeat after a loss of data, despite --tokens-above now
+          summary: tokens could repeat after a loss of data
           description: Tokens are ahead of a node's clock, or the clock shows a date that can't be right. Locks still work, but tokens could be reused if you lose the data or restore a backup.
           runbook: Run `fencepost cluster status`, and correct any wrong clock. If the warning remains, follow docs/operate/token-safety.md#if-the-protection-is-off.
       - alert: FencepostClientErrors

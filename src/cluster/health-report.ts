@@ -38,7 +38,7 @@ export interface HealthReport {
   /** By partition that the node leads, the replicas that don't acknowledge entries in time. */
   readonly laggards: ReadonlyMap<number, readonly ReplicaId[]>;
   readonly interest: Interest;
-  /** Set while `--tokens-above now` gives no protection with the node's clock. */
+  /** Set while the node's clock gives tokens no protection. */
   readonly hasTokenWarning?: true;
   /** The release of Fencepost that the node runs. */
   readonly version?: string;

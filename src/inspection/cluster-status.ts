@@ -10,7 +10,7 @@ export interface ClusterStatus {
   readonly partitions: readonly StatusFields[];
   /** The settings that must be the same on all nodes but aren't, with the nodes' values. */
   readonly differingSettings: readonly { readonly name: string; readonly values: string }[];
-  /** Why `--tokens-above now` gives no protection against a loss of data. */
+  /** Why the clock gives tokens no protection against a loss of data. */
   readonly tokenWarning?: string;
   /** Names the nodes whose clocks differ from the others'. */
   readonly clockWarning?: string;

@@ -1,7 +1,7 @@
 /*
  * Tokens that follow the wall clock, at a rate that no partition sustains. A token from the clock
- * is above all tokens that came from it earlier, whatever has happened to the data since. Leaps use
- * that once after a fork (`restored-tokens.ts`), and `--tokens-above now` for every grant.
+ * is above all tokens that came from it earlier, whatever has happened to the data since. Every grant
+ * uses that. With `--tokens-above 0`, only the leap after a fork does (`restored-tokens.ts`).
  */
 
 export const tokensPerMs = 250;
@@ -19,17 +19,17 @@ export function clockTokenAt(wallMs: number): number {
   return (wallMs - epochMs) * tokensPerMs;
 }
 
-/** Returns the token that new ones exceed with `--tokens-above now`; 0 if the clock is absurd. */
+/** Returns the token that new ones exceed; 0 if the clock is absurd. */
 export function tokenFloorAt(wallMs: number): number {
   return isPlausible(wallMs) ? Math.floor(clockTokenAt(wallMs)) : 0;
 }
 
 /**
- * Returns why `--tokens-above now` wouldn't prevent repeated tokens if the data were lost now, or
+ * Returns why the clock wouldn't prevent repeated tokens if the data were lost now, or
  * undefined if it would.
  */
 export function findTokenWarning(lastToken: number, wallMs: number): string | undefined {
-  const result = 'so --tokens-above now gives no protection against a loss of data';
+  const result = 'so the clock gives no protection against a loss of data';
   const advice = 'see docs/operate/token-safety.md#if-the-protection-is-off';
   if (!isPlausible(wallMs)) {
     return `this node's clock shows ${timeOf(wallMs)}, which can't be right, ${result}; ${advice}`;

@@ -34,7 +34,7 @@ export interface CostOptions {
   readonly builds: readonly [old: string, new: string];
   /** Whether the clients of the new build use TLS. */
   readonly usesTls: boolean;
-  /** Whether the new build runs with `--tokens-above now`. */
+  /** Whether the old build runs with `--tokens-above 0`, which shows what the clock costs. */
   readonly hasClockTokens: boolean;
   /** Whether each build runs as a cluster of three, with the clients on the followers. */
   readonly isForwarded: boolean;
@@ -90,7 +90,8 @@ export async function measureCpuCost(
     const servers = await Promise.all(
       builds.map((build, at) => {
         const dataFolder = join(folder, `${round}-${at}`);
-        const args = at === 1 && hasClockTokens ? ['--tokens-above', 'now'] : [];
+        // The clock is off by default in 0.10.0, and both builds must do the same work.
+        const args = ['--tokens-above', at === 0 && hasClockTokens ? '0' : 'now'];
         if (isForwarded) return startCluster(build, dataFolder, args);
         return startSingle(build, dataFolder, args, at === 1 ? authority : undefined);
       }),

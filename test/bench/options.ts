@@ -95,7 +95,7 @@ export const usage = `npm run bench -- [options]
   --forwarded          with --compare: CPU time and log bytes of three nodes, with the
                        clients on the followers (8 rounds of 1.5 s)
   --tls                compare the CPU time per pair with and without TLS
-  --clock-tokens       compare it with and without --tokens-above now; also with --forwarded
+  --clock-tokens       compare --tokens-above 0 with the default; also with --forwarded
   --quick              a short run to check that everything works; ignore its numbers
 `;
 

@@ -39,6 +39,14 @@ function withoutTimes(output: string): string {
   return output.replace(/\(integer\) [0-9]{5}$/gm, '(integer) time').replace(/[0-9]+ ms$/gm, 'ms');
 }
 
+/** Replaces each token with its rank among the tokens in `texts`, which is the same in every run. */
+function withRankedTokens(texts: readonly string[]): readonly string[] {
+  const token = /\b[0-9]{13,14}\b/g;
+  const tokens = [...new Set(texts.join().match(token))].map(Number).sort((a, b) => a - b);
+  const rank = (digits: string): string => `token-${tokens.indexOf(Number(digits))}`;
+  return texts.map((text) => text.replace(token, rank));
+}
+
 test.skipIf(redisCliIsMissing).concurrent.each([
   ['README.md', 4],
   ['docs/use/start.md', 15],
@@ -57,18 +65,26 @@ test.skipIf(redisCliIsMissing).concurrent.each([
         .replace('./data', server.dataFolder);
       expect(withoutTimes(server.output)).toContain(withoutTimes(started));
     }
-    // The README's first lock takes a token, which the later output depends on.
     for (const [, args = ''] of page.matchAll(/^fencepost call (.+)$/gm)) {
       const call = ['bin/fencepost.js', 'call', '--port', String(server.port), ...args.split(' ')];
       await promisify(execFile)('node', call, { cwd: folder });
     }
+    const shownOutputs: string[] = [];
+    const printed: string[] = [];
     for (const { command, output } of steps) {
       if (sqliteIsMissing && command.startsWith('sqlite3')) continue;
       // If its output is a pipe, redis-cli prints raw values by default.
       const typed = command.replace('redis-cli -p 7379', `redis-cli --no-raw -p ${server.port}`);
       const { stdout } = await promisify(execFile)('sh', ['-c', typed], { cwd: folder });
-      expect(withoutTimes(stdout.trimEnd()), command).toBe(withoutTimes(output));
+      const actual = withoutTimes(stdout.trimEnd());
+      // The SQL statements contain the page's tokens, not those of this run.
+      if (command.startsWith('sqlite3')) expect(actual, command).toBe(output);
+      else {
+        printed.push(`${command}\n${actual}`);
+        shownOutputs.push(`${command}\n${withoutTimes(output)}`);
+      }
     }
+    expect(withRankedTokens(printed)).toEqual(withRankedTokens(shownOutputs));
   } finally {
     await server.stop();
     rmSync(folder, { recursive: true, force: true });
@@ -88,7 +104,7 @@ test('the shell example in docs/use/clients.md works', async () => {
     const env = { ...process.env, FENCEPOST_PORT: String(server.port) };
     const options = { cwd: folder, env };
     const { stdout } = await promisify(execFile)('sh', ['-c', `${fencepost}\n${script}`], options);
-    expect(stdout).toBe('token 1\n');
+    expect(stdout).toMatch(/^token \d{13,14}\n$/);
   } finally {
     await server.stop();
     rmSync(folder, { recursive: true, force: true });

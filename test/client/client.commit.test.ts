@@ -69,7 +69,7 @@ test('a client that waits acquires the lock when it is released', async () => {
   await expect.poll(async () => (await client.get(key))?.waiters).toBe(1);
   await first.release();
   const second = await waiting;
-  expect(second.token).toBe(first.token + 1);
+  expect(second.token).toBeGreaterThan(first.token);
   expect(await second.release()).toBe(true);
 });
 

@@ -89,7 +89,8 @@ describe('handOver', () => {
     const receive = () => runExample('recipes', 'takeOver', variables);
     await Promise.all(Array.from({ length: 10 }, receive));
     await receive();
-    expect(tokens).toEqual([Number(inTransit?.token) + 1]);
+    expect(tokens).toHaveLength(1);
+    expect(tokens[0]).toBeGreaterThan(Number(inTransit?.token));
     expect(await witness.get('report:42')).toBeNull();
     expect(findingsIn(await witness.call('KDOCTOR'))).toEqual([]);
   });

@@ -222,7 +222,7 @@ test('the smallest user can wait', async () => {
   const waiting = client.acquire(key, { ttlMs, waitMs });
   await untilWaiting(1);
   await first.release();
-  expect((await waiting).token).toBe(first.token + 1);
+  expect((await waiting).token).toBeGreaterThan(first.token);
 });
 
 test('a caller whose wait is refused polls', async () => {
@@ -296,7 +296,7 @@ test('a caller that only waits leaves a silent node, and is counted once afterwa
   silent.pass(true, true);
   await untilWaiting(1);
   await first.release();
-  expect((await waiting).token).toBe(first.token + 1);
+  expect((await waiting).token).toBeGreaterThan(first.token);
 });
 
 test('requests are not resent on a new connection once the old one replies again', async () => {

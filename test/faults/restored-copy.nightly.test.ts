@@ -14,9 +14,9 @@ afterAll(async () => {
   await rm(folder, { recursive: true, force: true });
 });
 
-/** Starts a server, acquires the locks, and returns their tokens. */
+/** Returns the tokens of new locks. The clock is off, because it would hide a missing leap. */
 async function tokensOf(dataFolder: string, keys: readonly string[]): Promise<PlainReply[]> {
-  const server = await startServer({ dataFolder });
+  const server = await startServer({ dataFolder, args: ['--tokens-above', '0'] });
   const client = await Connection.open(server.port);
   const tokens = await client.sendAll(keys.map((key) => ['KLOCK', key, 'owner', '86400000']));
   client.close();

@@ -14,7 +14,7 @@ describe.skipIf(lacksChromium())('an operator reads the dashboard on a phone', (
   const delayed: HTTPRequest[] = [];
 
   beforeAll(async () => {
-    http = await HttpServer.start({ args: ['--tokens-above', 'now'] });
+    http = await HttpServer.start();
     browser = await launch({ executablePath, args: ['--no-sandbox'] });
     page = await browser.newPage();
     await page.setViewport({ width: 390, height: 844 });

@@ -117,21 +117,22 @@ describe.skipIf(lacksChromium())('the dashboard in Chromium', () => {
 
   test('a lock, its queue and its tokens are shown, and it can be released', async () => {
     const name = 'a/b <i>"%';
-    await client.send('KLOCK', name, 'ann', '60000');
+    const first = Number(await client.send('KLOCK', name, 'ann', '60000'));
     const granted = waiting.send('KLOCK', name, 'bob', '60000', 'WAIT', '60000');
     await page.locator('table.locks a').click();
     await page.locator('.waiters ::-p-text(bob)').wait();
     await page.locator('::-p-text(Force release)').click();
     await page.locator('dialog input').fill('the worker hangs');
     await page.locator('::-p-text(Release the lock)').click();
-    expect(await granted).toBe(2);
+    const second = await granted;
+    expect(second).toBeGreaterThan(first);
     await page.waitForSelector('.waiters', { hidden: true });
     await page.locator('.forced button').hover();
     await see('the worker hangs');
     const tokens = await page.$$eval('.timeline .token', (all) =>
       all.map((each) => each.textContent),
     );
-    expect(tokens).toEqual(['Token 2', 'Token 1']);
+    expect(tokens).toEqual([`Token ${second}`, `Token ${first}`]);
     expect(decodeURIComponent(new URL(page.url()).hash)).toBe(`#/locks/${name}`);
     expect(await page.$eval('h1', (heading) => heading.textContent)).toBe(name);
   });

@@ -56,8 +56,8 @@ test('events of matching locks are streamed as they happen', async () => {
   const events = readEvents(`${http.url}/v1/events?pattern=job:*`, end.signal);
   expect((await events.next()).value).toBe(': connected');
   await client.send('KLOCK', 'other', 'ann', '60000');
-  await client.send('KLOCK', 'job:1', 'ann', '60000');
-  const granted = { name: 'job:1', event: 'granted', owner: 'ann', token: 3 };
+  const token = await client.send('KLOCK', 'job:1', 'ann', '60000');
+  const granted = { name: 'job:1', event: 'granted', owner: 'ann', token };
   expect((await events.next()).value).toMatchObject(granted);
   await client.send('KUNLOCK', 'job:1', 'ann');
   expect((await events.next()).value).toMatchObject({ ...granted, event: 'released' });

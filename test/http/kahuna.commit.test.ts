@@ -30,13 +30,16 @@ async function call(action: string, body: unknown): Promise<unknown> {
 
 test('a lock is acquired, extended, found and released', async () => {
   const lock = { resource: 'a', owner, expiresMs: 60_000, durability: 1 };
-  expect(await call('try-lock', lock)).toEqual({ type: 0, fencingToken: 1 });
+  const locked = await call('try-lock', lock);
+  expect(locked).toEqual({ type: 0, fencingToken: expect.any(Number) });
+  const { fencingToken } = locked as { readonly fencingToken: number };
+  expect(fencingToken).toBeGreaterThan(0);
   expect(await call('try-lock', { ...lock, owner: other })).toEqual({ type: 1, fencingToken: 0 });
-  expect(await call('try-extend', lock)).toEqual({ type: 2, fencingToken: 1 });
+  expect(await call('try-extend', lock)).toEqual({ type: 2, fencingToken });
   expect(await call('try-extend', { ...lock, owner: other })).toMatchObject({ type: 103 });
   expect(await call('get-info', { resource: 'a', durability: 1 })).toEqual({
     type: 4,
-    fencingToken: 1,
+    fencingToken,
     owner,
     expires: { n: 0, l: expect.any(Number), c: 0 },
   });

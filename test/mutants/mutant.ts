@@ -12,7 +12,7 @@ export interface Edit {
 
 /**
  * The program that searches for the bug: the simulator, also with mostly Redlock clients, mostly
- * careless clients, one sick part at a time, `--tokens-above now`, delayed lock clients, waits with
+ * careless clients, one sick part at a time, clock-based tokens, delayed lock clients, waits with
  * `ASYNC` or the real client, or random tests of the Raft core alone, or of routing on nodes whose
  * disks never fail, or the comparison with separate Redis servers, or commands that throw at each
  * of their writes, or a simulated cluster with a wrong replica, or with a successor, or one

@@ -3,7 +3,7 @@ import type { Mutant } from './mutant.ts';
 const keyspace = 'src/keyspace/keyspace.ts';
 const floor = 'Math.max(this.lastToken, tokenFloor())';
 
-/** Mutants that break `--tokens-above now`, or the leap of a running leader. */
+/** Mutants that break clock-based tokens, or the leap of a running leader. */
 export const tokenMutants: readonly Mutant[] = [
   {
     name: 'floor-ignored',

@@ -27,7 +27,7 @@ export interface WrongClock {
 
 /** What the operator has done. */
 export interface Actions {
-  /** Whether the servers have `--tokens-above now`. */
+  /** Whether the servers have clock-based tokens. */
   readonly hasClockTokens: boolean;
   /** The Unix time from which all other times count. */
   readonly startWallMs: number;

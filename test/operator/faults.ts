@@ -5,7 +5,7 @@ export type ForkKind = (typeof forkKinds)[number];
 
 export const clockFaultKinds = ['ahead', 'behind', 'in 1970', 'in 2099'] as const;
 
-/** The faults that only a server with `--tokens-above now` meets. */
+/** The faults that only a server with clock-based tokens meets. */
 export const accidentKinds = [
   'start over',
   'folder moved back',

@@ -47,7 +47,7 @@ export interface WorldOptions {
   readonly folder: string;
   readonly firstPort: number;
   readonly trace: (line: string) => void;
-  /** Whether the servers get `--tokens-above now`. */
+  /** Whether tokens follow the clock, as by default. Otherwise the servers get `--tokens-above 0`. */
   readonly hasClockTokens: boolean;
   /** Whether `setClocks` may be called. */
   readonly hasWrongClocks: boolean;
@@ -311,7 +311,7 @@ export class World implements Actions {
     const interruption = this.#drawInterruption(machine);
     const options = {
       build: this.#options.build,
-      args: [...args, ...(this.hasClockTokens ? ['--tokens-above', 'now'] : [])],
+      args: [...args, ...(this.hasClockTokens ? [] : ['--tokens-above', '0'])],
       env: this.#environmentOf(machine, interruption),
     };
     const server = new ServerProcess(options, { port, dataFolder, ownFolder: false });

@@ -27,7 +27,7 @@ const usage = `usage: npm run operator -- [options]
   --seconds S            continue with the next seeds for this long (0: one seed)
   --steps N              the random steps of a seed, after its first slip (3)
   --opening NAME         the first slip, such as "changed files" (random)
-  --clock-tokens on|off  whether the servers get --tokens-above now (on for odd seeds)
+  --clock-tokens on|off  off gives the servers --tokens-above 0 (on for odd seeds)
   --wrong-clocks on|off  whether wall clocks jump (on for every third seed)
   --build FOLDER         test the build of another checkout
   --keep                 keep the steps and the logs of a seed that passes

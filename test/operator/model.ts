@@ -15,7 +15,7 @@ import type { Loss } from './checker.ts';
  *   two copies     Two copies of a cluster run at the same time, and neither knows the other's
  *                  grants.
  *
- * With `--tokens-above now`, tokens must grow in all of these cases but the last. A wrong clock
+ * With clock-based tokens, tokens must grow in all of these cases but the last. A wrong clock
  * excuses a token only together with one of them: see `checker.ts`.
  */
 

@@ -6,7 +6,7 @@ import type { Opening } from './steps.ts';
 
 interface Mutant {
   readonly edits: readonly Edit[];
-  /** Whether the bug shows with `--tokens-above now`. By default, the servers run without it. */
+  /** Whether the bug shows with clock-based tokens. Otherwise the servers run without them. */
   readonly hasClockTokens?: boolean;
   /** The slip that reveals the bug soonest. */
   readonly opening?: Opening;
@@ -16,7 +16,7 @@ const fork = 'src/recovery/fork.ts';
 const store = 'src/store/store.ts';
 const floor = { file: 'src/keyspace/keyspace.ts', from: 'Math.max(this.lastToken, tokenFloor())' };
 
-/** Each mutant removes one part of the rule for forks, or of `--tokens-above now`. */
+/** Each mutant removes one part of the rule for forks, or of clock-based tokens. */
 export const mutants: Readonly<Record<string, Mutant>> = {
   'no-acceptance': { edits: [{ file: 'src/raft/replica.ts', from: ' || this.isHeld', to: '' }] },
   'no-move-leap': {

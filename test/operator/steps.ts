@@ -36,7 +36,7 @@ const slips = [
   'abandoned move',
 ] as const;
 
-/** No server can notice these, so they happen only with `--tokens-above now`. */
+/** No server can notice these, so they happen only with clock-based tokens. */
 const accidents = [...accidentKinds, 'snapshots in place'] as const;
 
 type Accident = (typeof accidents)[number];

@@ -80,7 +80,7 @@ test.each([
   // The last token is from the time of the copy by a right clock, and the copy is 10 s old.
   ['the time of the copy is from before a long pause', -dayMs, 10_000],
   ["this node's clock is two minutes slow", -120_000, -110_000],
-])('with --tokens-above now, a leap ends at the right clock if %s', (_, savedMs, nowMs) => {
+])('with clock-based tokens, a leap ends at the right clock if %s', (_, savedMs, nowMs) => {
   const times = { savedAtMs: savedAtMs + savedMs, nowMs: savedAtMs + nowMs };
   const lastToken = clockToken(savedAtMs);
   expect(tokenAfterFork({ ...saved, lastToken, ...times, tokensFollowClock: true })).toBe(
@@ -88,7 +88,13 @@ test.each([
   );
 });
 
-test('with --tokens-above now, a clock that has gone back still makes tokens leap', () => {
+test("the operator's token doesn't put a restore ahead of a clock that has passed it", () => {
+  const nowMs = savedAtMs + dayMs;
+  const fork = { ...saved, tokensAbove: clockToken(nowMs - 1), nowMs, tokensFollowClock: true };
+  expect(firstRestoredToken(fork)).toBe(clockToken(nowMs));
+});
+
+test('with clock-based tokens, a clock that has gone back still makes tokens leap', () => {
   const lastToken = clockToken(savedAtMs);
   const fork = { ...saved, lastToken, nowMs: savedAtMs - dayMs, tokensFollowClock: true };
   expect(tokenAfterFork(fork)).toBe(lastToken + 2 ** 40);

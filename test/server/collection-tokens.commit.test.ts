@@ -53,8 +53,11 @@ describe.each([
   test('gets a larger token for each new element, but one for a whole acquisition', async () => {
     const first = await tokenAfter(`ZADD k 1 ${a}`);
     const second = await tokenAfter('ZADD k 2 B');
-    const third = await tokenAfter('MULTI; ZADD k 3 C; ZADD k 3 write; EXEC');
-    expect([second, third]).toEqual([first + 1, first + 2]);
+    const replies = await run('MULTI; ZADD k 3 C; KGET k; ZADD k 3 write; KGET k; EXEC');
+    const [, third, , fourth] = (replies as unknown[][]).map((lock) => lock[3]);
+    expect(second).toBeGreaterThan(first);
+    expect(third).toBeGreaterThan(second);
+    expect(fourth).toBe(third);
   });
 
   test.each([

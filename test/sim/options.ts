@@ -34,7 +34,7 @@ export const usage = `usage: npm run sim -- [options]
   --redlock     almost all requests come from Redlock clients
   --careless    almost all requests come from careless lock clients, and correct look-alikes
   --partial     one disk or link at a time is sick, and no holder may lose its lock
-  --clock-tokens every seed has --tokens-above now
+  --clock-tokens every seed has clock-based tokens
   --late-locks  almost all requests come from a lock client whose node is delayed
   --async-waits most requests come from clients that wait with ASYNC
   --client      all requests come from applications with the real FencepostClient

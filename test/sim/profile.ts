@@ -32,7 +32,7 @@ export const faultKinds = [
 /** Membership changes that operators make while faults are injected. */
 const changeKinds = ['add', 'remove', 'replace'] as const;
 
-/** The faults of every run with `--tokens-above now`. */
+/** The faults of every run with clock-based tokens. */
 const clockFaultKinds = ['wall-jump', 'absurd-clock', 'lost-token'] as const;
 
 export type FaultKind =
@@ -87,7 +87,7 @@ export interface Profile extends Clients {
   readonly clientFaults: readonly ClientFaultKind[];
   /** Set if the run may have applications. It replaces parts of the workload that they draw. */
   readonly workload?: Partial<Workload>;
-  /** Whether the nodes have `--tokens-above now`. */
+  /** Whether the nodes have clock-based tokens. */
   readonly hasClockTokens: boolean;
   /** The `--preferred-leaders` of each node. */
   readonly preferredLeaders?: readonly string[];

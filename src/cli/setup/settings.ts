@@ -137,6 +137,7 @@ cluster-secret-file /etc/fencepost/cluster-secret
 aclfile /etc/fencepost/users.acl
 
 # Tokens follow the clock, so they grow even if all disks are lost. They need a 64-bit column.
+# That is the default, but nodes of 0.10.0 need this line.
 tokens-above now
 
 # This port is only for Redlock libraries.

@@ -48,9 +48,9 @@ test('three nodes keep a lock when one is killed, and Ctrl-C leaves nothing', as
   expect(nodes.list()).toEqual(noNodes);
 });
 
-test('with --tokens-above now, tokens keep growing after a restart', async () => {
+test('tokens keep growing after a restart', async () => {
   const firstToken = async (): Promise<number> => {
-    const { dev, members } = await startDev(1, '--tokens-above', 'now');
+    const { dev, members } = await startDev(1);
     const locks = new FencepostClient({ nodes: members.map(({ address }) => address) });
     const { token } = await locks.acquire('report', { ttlMs: 60_000 });
     await locks.close();

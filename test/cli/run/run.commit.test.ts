@@ -79,7 +79,8 @@ test('run passes the token to the command, and returns its exit code', async () 
   const { token } = await client.acquire(name, { ttlMs: 10_000 });
   await client.force(name);
   const { code, stdout, stderr } = await run('echo "token $FENCEPOST_TOKEN"; exit 3');
-  expect({ code, stdout, stderr }).toEqual({ code: 3, stdout: `token ${token + 1}\n`, stderr: '' });
+  expect({ code, stderr }).toEqual({ code: 3, stderr: '' });
+  expect(Number(/^token (\d+)\n$/.exec(stdout)?.[1])).toBeGreaterThan(token);
   expect(await client.get(name)).toBeNull();
 });
 

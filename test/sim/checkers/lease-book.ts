@@ -87,7 +87,7 @@ export class LeaseBook {
   releaseCount = 0;
   extensionCount = 0;
 
-  /** @param tokens explains the gaps between tokens in a run with `--tokens-above now` */
+  /** @param tokens explains the gaps between tokens in a run with clock-based tokens */
   constructor(scheduler: Scheduler, rateMax: number, tokens?: TokenChecker) {
     this.#tokens = tokens;
     this.#scheduler = scheduler;

@@ -34,7 +34,7 @@ interface Leader {
 }
 
 /**
- * Checks the tokens of a run with `--tokens-above now` against the wall clocks of their leaders.
+ * Checks the tokens of a run with clock-based tokens against the wall clocks of their leaders.
  * `LeaseBook` checks that they increase, and asks this checker about each gap.
  */
 export class TokenChecker {

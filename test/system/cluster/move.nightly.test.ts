@@ -11,11 +11,14 @@ afterEach(async () => {
   for (const group of groups.splice(0)) await group.stop();
 });
 
-/** Returns a stopped cluster in which `old` holds the lock `lock` with the token 1. */
+/** The clock would hide a missing leap. */
+const withoutClock = ['--tokens-above', '0'];
+
+/** Returns a stopped cluster in which `old` holds the lock `lock`. */
 async function stoppedCluster(): Promise<NodeGroup> {
-  const group = await NodeGroup.start({ partitionCount: 1 });
+  const group = await NodeGroup.start({ partitionCount: 1, args: withoutClock });
   groups.push(group);
-  expect(await group.ask(1, 'KLOCK', 'lock', 'old', '600000')).toBe(1);
+  expect(await group.ask(1, 'KLOCK', 'lock', 'old', '600000')).toBeGreaterThan(0);
   await stopAll(group);
   return group;
 }
@@ -86,7 +89,7 @@ test('copies of all folders at new addresses leave the original nodes alone', {
   timeout: 120_000,
 }, async () => {
   const group = await stoppedCluster();
-  const copies = await NodeGroup.choose({ partitionCount: 1 });
+  const copies = await NodeGroup.choose({ partitionCount: 1, args: withoutClock });
   groups.push(copies);
   await cp(group.secretFile, copies.secretFile);
   for (const id of ids) {

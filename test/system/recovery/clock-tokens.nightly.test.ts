@@ -1,4 +1,4 @@
-import { cp, mkdtemp, rename, rm } from 'node:fs/promises';
+import { cp, mkdtemp, rename, rm, writeFile } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { describe, expect, onTestFinished, test } from 'vitest';
@@ -14,7 +14,7 @@ import {
   startServer,
 } from '../../harness/server-process.ts';
 
-const now = ['--tokens-above', 'now'];
+const withoutClock = ['--tokens-above', '0'];
 const clockToken = (offsetSeconds = 0): number =>
   (Date.now() + offsetSeconds * 1_000 - Date.UTC(2026, 0, 1)) * 250;
 
@@ -25,7 +25,7 @@ async function temporaryFolder(): Promise<string> {
 }
 
 async function start(options: ServerOptions): Promise<ServerProcess> {
-  const server = await startServer({ args: now, ...options });
+  const server = await startServer(options);
   onTestFinished(async () => {
     await server.stop();
   });
@@ -46,7 +46,7 @@ test('tokens stay on the clock through a copy, a restore and every loss of data'
     empty,
     () => rename(dataFolder, aside).then(() => cp(aside, dataFolder, { recursive: true })),
     empty,
-    () => empty().then(() => runFencepost(['restore', aside, '--data', dataFolder, ...now])),
+    () => empty().then(() => runFencepost(['restore', aside, '--data', dataFolder])),
     () => runFencepost(['repair', '--data', dataFolder, '--restored']),
     () => empty().then(() => rename(aside, dataFolder)),
   ];
@@ -61,15 +61,42 @@ test('tokens stay on the clock through a copy, a restore and every loss of data'
   }
 });
 
-test('an existing folder takes the setting, and its tokens continue without it', async () => {
-  const dataFolder = await temporaryFolder();
+test('an existing folder follows the clock, unless the setting is 0', async () => {
+  const parent = await temporaryFolder();
+  const [dataFolder, file] = [join(parent, 'data'), join(parent, 'fencepost.conf')];
+  await writeFile(file, 'tokens-above 000\n');
   const tokens = [];
-  for (const env of [{}, { FENCEPOST_TOKENS_ABOVE: 'NOW' }, {}]) {
-    const server = await start({ dataFolder, args: [], env });
+  for (const options of [
+    { args: withoutClock },
+    { env: { FENCEPOST_TOKENS_ABOVE: '00' } },
+    {},
+    { args: ['--config', file] },
+  ]) {
+    const server = await start({ dataFolder, ...options });
     tokens.push(await grant(server));
     await server.stop();
   }
-  expect(tokens).toEqual([1, expect.closeTo(clockToken(), -8), Number(tokens[1]) + 1]);
+  expect(tokens).toEqual([1, 2, expect.closeTo(clockToken(), -8), Number(tokens[2]) + 1]);
+});
+
+test('a number is an exact floor on top of the clock, also in an existing folder', async () => {
+  const dataFolder = await temporaryFolder();
+  const before = clockToken();
+  const first = await start({ dataFolder, args: ['--tokens-above', '5'] });
+  expect(await grant(first)).toBeGreaterThan(before);
+  await first.stop();
+  const floor = clockToken(86_400);
+  await (await start({ dataFolder, args: ['--tokens-above', `${floor}`] })).stop();
+  expect(await grant(await start({ dataFolder }))).toBe(floor + 1);
+});
+
+test('a number is a floor in an existing cluster', async () => {
+  const group = await startGroup();
+  await Promise.all(group.ids.map((id) => group.end(id, 'SIGTERM')));
+  const floor = clockToken(86_400);
+  await Promise.all(group.ids.map((id) => group.start(id, ['--tokens-above', `${floor}`])));
+  await group.leaders();
+  expect(await group.ask(2, ...lockArgs())).toBe(floor + 1);
 });
 
 test('the log and the status say when tokens are ahead of the clock', async () => {
@@ -106,21 +133,21 @@ describe.skipIf(lacks('faketime'))('a wall clock that jumps', () => {
   });
 });
 
-async function startGroup(args: readonly string[]): Promise<NodeGroup> {
+async function startGroup(args: readonly string[] = []): Promise<NodeGroup> {
   const group = await NodeGroup.start({ nodeCount: 3, partitionCount: 1, args });
   onTestFinished(() => group.stop());
   return group;
 }
 
 test('a cluster that loses all folders continues above its tokens', async () => {
-  const group = await startGroup(now);
+  const group = await startGroup();
   const before = Number(await group.ask(2, ...lockArgs()));
   await Promise.all(group.ids.map((id) => group.end(id, 'SIGKILL')));
   for (const id of group.ids) await rm(group.place(id).folder, { recursive: true });
   await group.startAll();
   expect(await group.ask(3, 'DBSIZE')).toBe(0);
   expect(await group.ask(3, ...lockArgs())).toBeGreaterThan(before);
-  expect(await group.runClusterCommand(1, 'init', ...now)).toMatchObject({
+  expect(await group.runClusterCommand(1, 'init', '--tokens-above', 'now')).toMatchObject({
     code: 64,
     stderr: expect.stringContaining('is a setting of "serve"'),
   });
@@ -129,7 +156,7 @@ test('a cluster that loses all folders continues above its tokens', async () => 
 test.skipIf(lacks('faketime'))(
   'every node reports a slow clock of a follower, whose copy leaves tokens on the right clock',
   async () => {
-    const group = await startGroup(now);
+    const group = await startGroup();
     await group.runClusterCommand(1, 'transfer', 'all', '1');
     const clockFile = join(group.folder, 'clock');
     await setFakeTime(clockFile, -120);
@@ -145,7 +172,7 @@ test.skipIf(lacks('faketime'))(
         await group.ask(1, ...lockArgs());
         return (await group.runClusterCommand(3, 'status')).stdout;
       })
-      .toContain('warning: --tokens-above now gives no protection with the clock of node 2');
+      .toContain('warning: the clock of node 2 gives tokens no protection');
     const { folder } = group.place(2);
     await restart(async () => {
       await rename(folder, `${folder}.old`);
@@ -159,7 +186,7 @@ test.skipIf(lacks('faketime'))(
 test.skipIf(lacks('faketime'))(
   'every node names a fast clock before its node leads, and no correct clock afterwards',
   async () => {
-    const group = await startGroup(now);
+    const group = await startGroup();
     const clockFile = join(group.folder, 'clock');
     await setFakeTime(clockFile, 3 * 3_600);
     await group.end(2, 'SIGTERM');
@@ -196,7 +223,7 @@ test.skipIf(lacks('faketime'))(
 );
 
 test("a follower's copy makes the leader leap at once, and a lone setting shows", async () => {
-  const group = await startGroup([]);
+  const group = await startGroup(withoutClock);
   const [follower = 0] = group.ids.filter((id) => id !== 1);
   await group.runClusterCommand(1, 'transfer', 'all', '1');
   expect(await group.ask(1, ...lockArgs())).toBe(1);
@@ -205,7 +232,7 @@ test("a follower's copy makes the leader leap at once, and a lone setting shows"
   const { folder } = group.place(follower);
   await rename(folder, `${folder}.old`);
   await cp(`${folder}.old`, folder, { recursive: true });
-  await group.start(follower, [...group.foundingFlags(follower), ...now]);
+  await group.start(follower, [...group.foundingFlags(follower), '--tokens-above', 'now']);
   await expect.poll(() => group.server(1).output).toContain('so new tokens leap');
   expect(await group.ask(1, ...lockArgs())).toBeGreaterThan(2 ** 40);
   expect((await group.replicas(1))[1]?.term).toBe(term);

@@ -5,7 +5,9 @@ import { NodeGroup } from '../../harness/node-group.ts';
 import { runFencepost } from '../../harness/run-command.ts';
 
 async function startGroup(nodeCount = 3): Promise<NodeGroup> {
-  const group = await NodeGroup.start({ nodeCount, partitionCount: 1 });
+  // The clock would hide a missing leap.
+  const args = ['--tokens-above', '0'];
+  const group = await NodeGroup.start({ nodeCount, partitionCount: 1, args });
   onTestFinished(() => group.stop());
   return group;
 }

@@ -85,7 +85,7 @@ test('init creates only one cluster, even if it runs on several nodes', async ()
   for (const { code, stderr } of answers) expect(code, stderr).toBe(0);
   await Promise.all(starts);
   await three.leaders();
-  expect(await three.ask(1, 'KLOCK', 'lock', 'me', '600000')).toBe(1);
+  expect(await three.ask(1, 'KLOCK', 'lock', 'me', '600000')).toBeGreaterThan(0);
   const again = await three.runClusterCommand(2, 'init');
   expect(again).toMatchObject({ code: 0, stdout: 'the cluster already exists\n' });
   expect(new Set(ids.map((id) => clusterIdOf(three, id))).size).toBe(1);
@@ -95,7 +95,7 @@ test('init creates only one cluster, even if it runs on several nodes', async ()
 test("empty nodes don't create a cluster while another node still has data", async () => {
   const three = await NodeGroup.start({ nodeCount: 3, partitionCount: 1 });
   group = three;
-  expect(await three.ask(1, 'KLOCK', 'lock', 'old', '600000')).toBe(1);
+  expect(await three.ask(1, 'KLOCK', 'lock', 'old', '600000')).toBeGreaterThan(0);
   for (const id of [1, 2, 3]) await three.end(id, 'SIGKILL');
   await cp(three.place(3).folder, join(three.folder, 'old'), { recursive: true });
   for (const id of [1, 2]) await rm(three.place(id).folder, { recursive: true });
@@ -112,10 +112,10 @@ test("empty nodes don't create a cluster while another node still has data", asy
   await three.end(3, 'SIGKILL');
   await rm(three.place(3).folder, { recursive: true });
   starts.push(three.start(3));
-  const created = await three.runClusterCommand(2, 'init', '--tokens-above', '12345');
+  const created = await three.runClusterCommand(2, 'init', '--tokens-above', '90000000000000');
   expect(created.code, created.stderr).toBe(0);
   await Promise.all(starts);
-  expect(await three.ask(1, 'KLOCK', 'lock', 'new', '600000')).toBeGreaterThan(12_345);
+  expect(await three.ask(1, 'KLOCK', 'lock', 'new', '600000')).toBe(90_000_000_000_001);
   // The old data folder has the same settings, but belongs to a different cluster.
   await three.end(3, 'SIGTERM');
   const { port } = three.place(3);
@@ -175,7 +175,7 @@ test('a founder that lost its disk rejoins, although its --peers names no other 
       expect(code, stderr).toBe(0);
     }
   }
-  expect(await three.ask(1, 'KLOCK', 'lock', 'old', '600000')).toBe(1);
+  expect(await three.ask(1, 'KLOCK', 'lock', 'old', '600000')).toBeGreaterThan(0);
   await three.end(1, 'SIGKILL');
   await rm(three.place(1).folder, { recursive: true });
   await eventually('the other nodes take over', 20_000, async () =>
