@@ -56,7 +56,7 @@ export const timing = {
   clockOffsetMsMax: 1_000,
   /** A longer round trip measures a peer's clock too inexactly for that. */
   clockRoundTripMsMax: 500,
-  /** A correction of the wall clock ignores smaller changes, so that TIME and expiries are steady. */
+  /** A correction of the wall clock ignores smaller changes, so that expiries are steady. */
   clockJitterMs: 20,
   /** A measurement of a peer's clock counts for this long. */
   clockSampleMs: 5_000,

@@ -1,7 +1,7 @@
 /*
  * Tokens that follow the wall clock, at a rate that no partition sustains. A token from the clock
- * is above all tokens that came from it earlier, whatever has happened to the data since. Every grant
- * uses that. With `--tokens-above 0`, only the leap after a fork does (`restored-tokens.ts`).
+ * is above all tokens that came from it earlier, whatever has happened to the data since. Every
+ * grant uses that. With `--tokens-above 0`, only the leap after a fork does (`restored-tokens.ts`).
  */
 
 export const tokensPerMs = 250;

@@ -247,7 +247,7 @@ function encodeInteger(value: number | bigint): ByteString {
   // V8 would look up a token as the name of a property, and add that name to its string table.
   if (value < smallIntegers.length) return smallIntegers[value] ?? `:${value}\r\n`;
   if (value < 1e6 || !Number.isSafeInteger(value)) return `:${value}\r\n`;
-  // V8 prints a token like a fraction, which is slow. Its millions rarely change, so V8 caches them.
+  // V8 prints a token as slowly as a fraction. The millions rarely change, so it caches their text.
   const millions = Math.floor(value / 1e6);
   const rest = (value - millions * 1e6) | 0;
   return `:${millions}${threeDigits[(rest / 1000) | 0]}${threeDigits[rest % 1000]}\r\n`;

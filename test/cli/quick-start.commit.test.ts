@@ -39,7 +39,7 @@ function withoutTimes(output: string): string {
   return output.replace(/\(integer\) [0-9]{5}$/gm, '(integer) time').replace(/[0-9]+ ms$/gm, 'ms');
 }
 
-/** Replaces each token with its rank among the tokens in `texts`, which is the same in every run. */
+/** Replaces each token with its rank among those in `texts`, which is the same in every run. */
 function withRankedTokens(texts: readonly string[]): readonly string[] {
   const token = /\b[0-9]{13,14}\b/g;
   const tokens = [...new Set(texts.join().match(token))].map(Number).sort((a, b) => a - b);

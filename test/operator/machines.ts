@@ -47,7 +47,7 @@ export interface WorldOptions {
   readonly folder: string;
   readonly firstPort: number;
   readonly trace: (line: string) => void;
-  /** Whether tokens follow the clock, as by default. Otherwise the servers get `--tokens-above 0`. */
+  /** Whether tokens follow the clock. Otherwise the servers get `--tokens-above 0`. */
   readonly hasClockTokens: boolean;
   /** Whether `setClocks` may be called. */
   readonly hasWrongClocks: boolean;

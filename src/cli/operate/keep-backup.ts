@@ -6,8 +6,8 @@ import { nodeDisk, syncFolder, syncHandle, systemCode } from '../../store/platfo
 
 /**
  * Copies `file` to an unused name if it is a backup of another cluster than `draft`, which is about
- * to replace it. A server that has lost its data has a new cluster ID, and the old backup may be all
- * that is left.
+ * to replace it. A server that has lost its data has a new cluster ID, and the old backup may be
+ * all that is left.
  *
  * @returns the name of the copy; undefined if none is needed
  */
