@@ -190,7 +190,7 @@ describe.each(forms)('the errors in $title', (form) => {
     await delay(1_000);
     await node.restart();
     expect(await released).toBe('ok');
-    expect(await waiter.token).toBeGreaterThan(await holder.token);
+    expect(await waiter.token).toBeGreaterThan(Number(await holder.token));
     expect(await waiter.end('finish')).toBe('ok');
     await node.expectClean();
   });
@@ -225,7 +225,7 @@ describe.each(forms)('the errors in $title', (form) => {
     const second = driver.hold('app:job', short);
     await delay(short.ttlMs + 500);
     expect(await first.end('finish')).toBe('ok');
-    expect(await second.token).toBeGreaterThan(await first.token);
+    expect(await second.token).toBeGreaterThan(Number(await first.token));
     expect(await second.end('finish')).toBe('ok');
     await node.expectClean();
   });
