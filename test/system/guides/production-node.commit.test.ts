@@ -31,6 +31,16 @@ describe.skipIf(process.platform !== 'linux')('an installed node', { timeout: 40
     expect(await site.install(setup)).toMatch(/ready\nadd user 'new': done\nthe cluster is ok/);
   });
 
+  test('names the client of a password before apply removes it', async () => {
+    await site.paste(`mv app.password old.password; echo changed > app.password
+      sed -i "s/$(cat old.password)/changed/" fencepost/users.acl`);
+    const job = 'fencepost run --quiet --user app --requirepass-file old.password report --';
+    const client = "node 1: \\S+ .*still uses an old password of user 'app'\n";
+    const preview = await site.asAdmin(`${job} fencepost cluster apply --dry-run`);
+    expect(preview).toMatch(new RegExp(`^would change user 'app'\n${client}`));
+    expect(await site.install(setup)).toMatch(/ready\nchange user 'app': done\nthe cluster is ok/);
+  });
+
   test('refuses an old copy of the folder, and shows the difference', async () => {
     const install = 'cd ../stale; scp -rp node-1 10.0.0.1:; ssh 10.0.0.1 sh node-1/install.sh';
     await expect(site.paste(install)).rejects.toThrow('- max-ttl 3600000');
