@@ -138,7 +138,11 @@ describe.skipIf(process.platform !== 'linux')('the guides', { timeout: 180_000 }
     save('locks.py', client.replace('7379', String(server.port)));
     save('report.py', blocksOf('use/python.md', '3.', 'python')[0]);
     const output = await paste(blocksOf('use/python.md', '3.', 'sh')[0], bin);
-    expect(output).toBe(blocksOf('use/python.md', '3.', '')[0]);
+    const [shown = ''] = blocksOf('use/python.md', '3.', '');
+    const token = /\d{13,14}/g;
+    expect(output.replace(token, 'N')).toBe(shown.replace(token, 'N'));
+    const [first = 0, , second = 0] = (output.match(token) ?? []).map(Number);
+    expect(second).toBeGreaterThan(first);
   });
 
   test.for(pythons)('$name gets no token for a lock that another owner has', async ({ bin }) => {

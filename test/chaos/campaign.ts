@@ -193,7 +193,7 @@ export class Campaign {
     if (this.#found().length > 0) return;
     await elapse(lastCalmMs);
     await this.#checkPrevious();
-    this.#checker.addLastGrants(await grantLast(cluster, partitionCount));
+    this.#checker.addLastGrants(await grantLast(cluster, partitionCount), cluster);
     this.#violations.push(...cluster.crashes());
   }
 

@@ -92,7 +92,7 @@ export class Checker {
   }
 
   /** Adds the last grant of each partition. Must be called after all rounds were added. */
-  addLastGrants(events: readonly HistoryEvent[]): void {
+  addLastGrants(events: readonly HistoryEvent[], { hasClockTokens = false } = {}): void {
     for (const event of events) {
       const partition = this.#partitionOf(event);
       const { outcome } = event;
@@ -101,6 +101,8 @@ export class Checker {
         this.#violations.push(`partition ${partition} refused its last grant`);
         continue;
       }
+      // Tokens that follow the clock skip numbers.
+      if (hasClockTokens) continue;
       const wrong = this.#densities.get(partition)?.check(outcome.token);
       if (wrong !== undefined) this.#violations.push(`partition ${partition}: ${wrong}`);
     }

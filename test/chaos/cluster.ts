@@ -56,6 +56,9 @@ export interface ClusterNode {
 
 export const fileCountMax = 512;
 
+/** Odd seeds have the default. Even ones turn the clock off, so that `density.ts` applies. */
+const hasClockTokens = (seed: number): boolean => seed % 2 === 1;
+
 const answerMsMax = 2_000;
 /** All nodes require it, so that hostile clients can also connect without authenticating. */
 const password = 'chaos';
@@ -76,6 +79,10 @@ export class Cluster {
     this.places = network.places.map((place) => ({ ...place, password }));
   }
 
+  get hasClockTokens(): boolean {
+    return hasClockTokens(this.#options.seed);
+  }
+
   static async open(options: ClusterOptions): Promise<Cluster> {
     const { nodeCount, partitionCount, build, seed, abilities, needs } = options;
     const nodeIds = Array.from({ length: nodeCount }, (_, at) => at + 1);
@@ -92,6 +99,7 @@ export class Cluster {
       folder,
       network,
       password,
+      args: hasClockTokens(seed) ? [] : ['--tokens-above', '0'],
     });
     const cluster = new Cluster(options, group, network);
     try {

@@ -9,10 +9,10 @@ interface Grants {
 }
 
 /**
- * Checks that tokens have no gaps: each grant increments the partition's token by one, and nothing
- * else changes it (design/locks.md). Clients don't see every token, but they know the number of
- * grants, except for requests with an unknown outcome. The last token must therefore lie between
- * two bounds.
+ * Checks that tokens have no gaps with `--tokens-above 0`: each grant increments the partition's
+ * token by one, and nothing else changes it (design/locks.md). Clients don't see every token, but
+ * they know the number of grants, except for requests with an unknown outcome. The last token must
+ * therefore lie between two bounds.
  */
 export class TokenGapChecker {
   #least = 0;

@@ -32,7 +32,8 @@ beforeEach(async ({ skip }) => {
 test('the server warns that it is open, grants a lock, and exits with 0 on SIGTERM', async () => {
   const server = await startServer('--loglevel', 'warning', '--save', '10', '1');
   expect(server.output()).toContain(warning);
-  expect(await cli('KLOCK', 'report', 'me', '60000')).toEqual({ code: 0, output: '1\n' });
+  const output = expect.stringMatching(/^\d{13,14}\n$/);
+  expect(await cli('KLOCK', 'report', 'me', '60000')).toEqual({ code: 0, output });
   server.child.kill('SIGTERM');
   expect(await server.exited).toMatchObject({ code: 0 });
   expect(await cli('ping')).toMatchObject({ code: 1 });
