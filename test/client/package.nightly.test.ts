@@ -135,7 +135,6 @@ test('the package works with require, even if Node.js cannot require ES modules'
 });
 
 test.each([
-  ['fencepost', 'FencepostClient Lease'],
   ['fencepost/server', 'FencepostError startServer'],
   [
     'fencepost/client',
@@ -309,7 +308,7 @@ test('arethetypeswrong finds no problem in any export', async () => {
   const result = await checkPackage(createPackageFromTarballData(archive));
   expect(result).toMatchObject({
     problems: [],
-    entrypoints: { '.': {}, './client': {}, './server': {} },
+    entrypoints: { './client': {}, './server': {} },
   });
 });
 
