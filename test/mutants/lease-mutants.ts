@@ -270,8 +270,8 @@ export const leaseMutants: readonly Mutant[] = [
     edits: [
       {
         file: 'src/partition/partition.ts',
-        from: 'Math.max(this.#lostToken, committed.tokenCeiling)',
-        to: 'this.#lostToken',
+        from: 'this.#tokensAbove, committed.tokenCeiling',
+        to: 'this.#tokensAbove',
       },
     ],
   },
