@@ -19,6 +19,7 @@ import { html } from './html.js';
  *   partitions: { id: number, leader: number | null, voters: number[], learners: number[] }[],
  *   differingSettings?: { name: string, values: string }[],
  *   overloadWarning?: string,
+ *   recoveryWarning?: string,
  * }} Cluster
  */
 
@@ -68,6 +69,10 @@ function healthOfCluster(cluster) {
   if (cluster.overloadWarning !== undefined) {
     const text = `${state === 'ok' ? '' : `${summary} `}${sentenceOf(cluster.overloadWarning)}`;
     return { level: 'warning', title: 'Requests are waiting too long', text };
+  }
+  if (state === 'ok' && sick.length === 0 && cluster.recoveryWarning !== undefined) {
+    const text = sentenceOf(cluster.recoveryWarning);
+    return { level: 'warning', title: 'Some locks are refused after a recovery', text };
   }
   if (state === 'ok' && sick.length === 0 && differingSettings.length > 0) {
     const names = differingSettings.map(({ name }) => name).join(' and ');

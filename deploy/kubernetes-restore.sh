@@ -4,18 +4,20 @@ set -eu
 
 usage() {
   cat >&2 <<END
-usage: sh $0 -w SECONDS [-n NAMESPACE] [-c CLAIM] STATEFULSET FILE
-  -w  the longest TTL of your locks; the restored cluster starts only after that time.
-      Without -w, the script suggests a time from the backup, and changes nothing.
+usage: sh $0 [-y] [-w SECONDS] [-n NAMESPACE] [-c CLAIM] STATEFULSET FILE
+  -y  answer yes to every question
+  -w  wait this long for the old leases, and then grant all locks at once. Without -w, the
+      restored cluster refuses each new lock until its time to live has passed.
   -n  the namespace, if it isn't the current one
   -c  read FILE from this volume claim, instead of from this machine
 END
   exit 64
 }
 
-seconds='' namespace='' claim=''
-while getopts w:n:c: option; do
+yes=false seconds='' namespace='' claim=''
+while getopts yw:n:c: option; do
   case $option in
+    y) yes=true ;;
     w) seconds=$OPTARG ;;
     n) namespace=$OPTARG ;;
     c) claim=$OPTARG ;;
@@ -65,18 +67,16 @@ spec:
   kube wait --for condition=Ready "pod/$pod" --timeout 10m >/dev/null
 }
 
-# Ends the script unless the operator has stated the time to wait.
-check_wait() {
-  report=$(in_pod fencepost backup --check /upload/backup --json)
-  suggested=$(printf '%s\n' "$report" | sed -n 's/.*"suggestedWaitSeconds": *\([0-9a-z]*\).*/\1/p')
-  case $suggested in
-    '') echo 'The image is too old to suggest a time for -w.' ;;
-    null) echo 'The backup has no lease with a TTL, so it suggests no time for -w.' ;;
-    *) echo "The leases in the backup suggest -w $suggested. Later locks may have had a longer TTL." ;;
-  esac
-  [ -z "$seconds" ] || return 0
-  printf '%s\n' "$report" | sed -n 's/.*"suggestion":"\(.*\)"}$/In detail, \1./p'
-  outcome='Nothing has changed. To restore, put -w and your longest TTL in seconds before the other arguments.'
+# Ends the script unless the operator agrees, at a terminal or with -y.
+confirm() {
+  ! $yes || return 0
+  if [ -t 0 ]; then
+    printf '%s [y/N] ' "$1" >&2
+    read -r answer || answer=''
+    case $answer in y | Y | yes) return 0 ;; esac
+  else
+    printf '%s There is no terminal to ask, so add -y to agree.\n' "$1" >&2
+  fi
   exit 64
 }
 
@@ -177,7 +177,8 @@ fi
 echo '1. Trying the backup on a temporary volume.'
 start_pod "ephemeral: { volumeClaimTemplate: { spec: $claim_spec } }"
 upload backup <"$file"
-check_wait
+in_pod fencepost backup --check /upload/backup
+[ -n "$seconds" ] || confirm "Stop $name, and replace all its data with this backup?"
 choose_users
 restore_in_pod >/dev/null
 delete_pod
@@ -203,7 +204,7 @@ kube delete pod -l "app=$name" --ignore-not-found --timeout 20m ||
   fail "If a pod's machine is dead, turn that machine off, and delete it with kubectl delete node."
 
 # The old volume may be the one that is lost.
-echo "3. Restoring the backup to a new volume for node 1 after $seconds seconds, and deleting the other volumes."
+echo "3. Restoring the backup to a new volume for node 1${seconds:+ after $seconds seconds}, and deleting the other volumes."
 delete_claim 1
 kube create -f - <<END
 apiVersion: v1
@@ -213,7 +214,7 @@ spec: $claim_spec
 END
 start_pod "persistentVolumeClaim: { claimName: data-$name-1 }"
 upload backup <"$file"
-restore_in_pod --wait "${seconds}s"
+restore_in_pod ${seconds:+--wait "${seconds}s"}
 delete_pod
 for id in $(seq "$count"); do
   [ "$id" = 1 ] || delete_claim "$id"

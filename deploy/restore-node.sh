@@ -3,8 +3,8 @@
 set -efu
 umask 077
 cd "$(dirname "$0")"
-# Only the first node has the last three.
-id='' http='' wait='' aclfile='' tokens_above=''
+# Only the first node has the last four.
+id='' http='' is_first=false wait='' aclfile='' tokens_above=''
 # shellcheck source=/dev/null
 . ./node.env
 
@@ -34,7 +34,7 @@ check() {
   (sh install.sh --check && check_room) || exit 100
   # The operator has already answered the installer's questions.
   sh install.sh --no-start < /dev/null
-  [ -n "$wait" ] || return 0
+  $is_first || return 0
   rm -rf $data.trial
   restore_to $data.trial --wait 0 --replaces="$(cat replaces)" > /dev/null
   rm -r $data.trial
@@ -68,7 +68,7 @@ empty() {
 # A drill records no predecessor, so that it can never stop the cluster that is still working.
 restore() {
   case $* in drill) set -- ;; *) set -- --replaces="$(cat replaces)" ;; esac
-  restore_to $data --wait "$wait" "$@"
+  restore_to $data ${wait:+--wait "$wait"} "$@"
   chown -R fencepost: $data/
   cp $data/identity $data-machine/restored-identity
   sync

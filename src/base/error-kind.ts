@@ -10,6 +10,7 @@ const patterns = [
   ['too-many-clients', /^ERR max number of clients/],
   ['time-limit', /^ERR execution took longer than command-time-limit/],
   ['other-lock-mode', /^ERR this owner already holds the lock in another mode/],
+  ['recovering', /^TRYAGAIN the server has recovered from data that may be old/],
   ['command-denied', /^NOPERM (this user|User \S+) has no permissions to run /],
   ['access-denied', /^NOPERM .* access /],
 ] as const;

@@ -3,6 +3,7 @@ import type { ConnectionOptions } from 'node:tls';
 import { type Command, Help, InvalidArgumentError, Option } from 'commander';
 import { splitAddress } from '../base/address.ts';
 import { FencepostError } from '../base/errors.ts';
+import { quoteForShell } from '../base/shell-quoting.ts';
 import { parseRedisUrl } from '../client/options/redis-url.ts';
 import {
   type ClientOptions,
@@ -16,7 +17,6 @@ import { forFlag } from '../config/secret-files.ts';
 import { findVariable } from '../config/service-links.ts';
 import { findMilliseconds } from './duration.ts';
 import { remarkOnPassword, writeError } from './exit-codes.ts';
-import { quoteForShell } from './output.ts';
 import type { CallOptions } from './send-command.ts';
 
 /** The values of options, as commander returns them. */

@@ -146,8 +146,3 @@ export function nameCell(text: string | null): string | null {
 export function escapeControls(text: string): string {
   return text.replace(/[\p{Cc}\p{Cf}\p{Cs}\p{Zl}\p{Zp}]/gu, (each) => quoteText(each).slice(1, -1));
 }
-
-/** Quotes a text for a shell, unless that is unnecessary. */
-export function quoteForShell(text: string): string {
-  return /^[\w:./@=-]+$/.test(text) ? text : `'${text.replaceAll("'", "'\\''")}'`;
-}

@@ -1,5 +1,6 @@
 import { type Command, CommanderError } from 'commander';
 import { FencepostError } from '../base/errors.ts';
+import { quoteForShell } from '../base/shell-quoting.ts';
 import {
   type Argument,
   findOption,
@@ -9,7 +10,7 @@ import {
   redisFlags,
   splitArguments,
 } from './command-words.ts';
-import { escapeControls, quoteForShell } from './output.ts';
+import { escapeControls } from './output.ts';
 import { asksForHelp } from './redis-options.ts';
 
 /*

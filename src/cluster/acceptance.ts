@@ -33,11 +33,15 @@ export interface LogEnd {
   readonly isVoter: boolean;
   /** 0, unless the replica may be a copy whose leap is pending. New tokens must be above this. */
   readonly copyToken: number;
+  /** Whether the replica is a voter, and may have lost leases before that leap. */
+  readonly hasLostLeases?: boolean;
 }
 
 /** A leap that this node has stored, and that some partition has yet to commit. */
 export interface PendingLeap {
   readonly lostToken: Token;
+  /** See `Identity`. */
+  readonly hasLostLeases: boolean;
   /** Whether the data folder is a copy, at the addresses of its original. */
   readonly awaitsAcceptance: boolean;
   /** Records that the folder is the original from now on. Never rejects. */
@@ -109,7 +113,9 @@ export class Acceptance {
     const copyToken = this.#leap?.lostToken ?? 0;
     return this.#options.partitions.map(({ raft }) => {
       const { lastTerm, lastIndex, configuration, self } = raft;
-      return { lastTerm, lastIndex, isVoter: configuration.voters.includes(self), copyToken };
+      const isVoter = configuration.voters.includes(self);
+      const loss = isVoter && this.#leap?.hasLostLeases === true && { hasLostLeases: true };
+      return { lastTerm, lastIndex, isVoter, copyToken, ...loss };
     });
   }
 

@@ -50,6 +50,8 @@ export interface Founding {
   readonly partitionCount: number;
   /** All tokens in the cluster are higher than this. */
   readonly tokensAbove: number;
+  /** Whether it replaces a lost cluster, whose holders it has to wait for. */
+  readonly startsOver?: boolean;
   readonly peers: ReadonlyMap<number, string>;
 }
 
@@ -76,7 +78,8 @@ export function deleteFounding(folder: string, disk: Disk = nodeDisk): void {
   syncFolder(disk, folder);
 }
 
-function encodeFounding({ clusterId, partitionCount, tokensAbove, peers }: Founding): Buffer {
+function encodeFounding(founding: Founding): Buffer {
+  const { clusterId, partitionCount, tokensAbove, startsOver, peers } = founding;
   const writer = new ByteWriter(256);
   writer.u32(0);
   writer.string(clusterId);
@@ -87,6 +90,7 @@ function encodeFounding({ clusterId, partitionCount, tokensAbove, peers }: Found
     writer.varint(nodeId);
     writer.string(Buffer.from(address).toString('latin1'));
   }
+  if (startsOver === true) writer.u8(1);
   const bytes = writer.take();
   bytes.writeUInt32LE(crc32c(bytes, 4), 0);
   return bytes;
@@ -103,7 +107,13 @@ function decodeFounding(bytes: Buffer): Founding | undefined {
     const nodeId = reader.varint();
     peers.set(nodeId, Buffer.from(reader.string(), 'latin1').toString());
   }
-  return { clusterId, partitionCount, tokensAbove, peers };
+  return {
+    clusterId,
+    partitionCount,
+    tokensAbove,
+    peers,
+    ...(!reader.done && { startsOver: true }),
+  };
 }
 
 /** How a node entered its cluster. */
@@ -145,7 +155,7 @@ export interface WaitingNode {
   requestCluster(tokensAbove: number): void;
   /** Whether this machine has held a cluster, and no member of one has connected. */
   readonly hasLostCluster: boolean;
-  /** Lets a machine that has held a cluster take part in creating another. */
+  /** Lets a machine that has held a cluster create another, which waits for the old holders. */
   startOver(): void;
   /** Returns why the node isn't serving yet. */
   reasonToWait(): string;
@@ -172,6 +182,7 @@ export class Bootstrap implements WaitingNode {
   /** Whether members have had enough time to connect to this node. */
   #mayCreate: boolean;
   #wasMember: boolean;
+  #startsOver = false;
   #incarnation: number;
   #founding: Founding | undefined;
   /** Set once an operator has asked for a new cluster. */
@@ -238,6 +249,7 @@ export class Bootstrap implements WaitingNode {
         mayFound: this.#mayFound,
         founding: this.#founding?.clusterId ?? '',
         tokensAbove: this.#founding?.tokensAbove ?? this.#tokensAbove,
+        ...((this.#founding?.startsOver ?? this.#startsOver) && { startsOver: true }),
       },
     };
   }
@@ -291,8 +303,9 @@ export class Bootstrap implements WaitingNode {
   }
 
   startOver(): void {
-    if (this.#isSettled || !this.#wasMember) return;
+    if (this.#isSettled || this.#startsOver) return;
     this.#wasMember = false;
+    this.#startsOver = true;
     this.#reconnect();
     this.#maybeFound();
   }
@@ -386,10 +399,17 @@ export class Bootstrap implements WaitingNode {
     if (!this.#mayFound || this.#members.size > 0) return;
     if (this.#options.nodeId !== this.#creator) return this.#maybeFollow();
     const tokensAbove = this.#requested;
-    if (this.#founding === undefined || (tokensAbove ?? 0) > this.#founding.tokensAbove) {
+    const startsOver =
+      this.#startsOver || [...this.#waiting.values()].some(({ waiting }) => waiting?.startsOver);
+    const founding = this.#founding;
+    const lacksRequest =
+      founding === undefined ||
+      (tokensAbove ?? 0) > founding.tokensAbove ||
+      (startsOver && founding.startsOver !== true);
+    if (lacksRequest) {
       if (!this.#mayCreate || tokensAbove === undefined || this.#missing().length > 0) return;
       const { randomId = () => randomBytes(16).toString('hex') } = this.#options;
-      this.#adopt(this.#foundingOf(randomId(), tokensAbove));
+      this.#adopt(this.#foundingOf(randomId(), { tokensAbove, startsOver }));
     }
     const isConfirmed = this.#others.every((nodeId) => this.#confirmed.has(nodeId));
     if (isConfirmed) this.#found();
@@ -397,9 +417,10 @@ export class Bootstrap implements WaitingNode {
 
   /** Stores the creator's founding record on this node, unless it is already stored. */
   #maybeFollow(): void {
-    const { founding = '', tokensAbove = 0 } = this.#waiting.get(this.#creator)?.waiting ?? {};
+    const { waiting } = this.#waiting.get(this.#creator) ?? {};
+    const { founding = '', tokensAbove = 0, startsOver = false } = waiting ?? {};
     if (founding === '' || founding === this.#founding?.clusterId) return;
-    this.#adopt(this.#foundingOf(founding, tokensAbove));
+    this.#adopt(this.#foundingOf(founding, { tokensAbove, startsOver }));
   }
 
   /**
@@ -409,15 +430,18 @@ export class Bootstrap implements WaitingNode {
   #dropOutdatedFounding(): void {
     const founding = this.#founding;
     if (founding === undefined || this.#options.nodeId !== this.#creator) return;
-    const current = this.#foundingOf(founding.clusterId, founding.tokensAbove);
+    const current = this.#foundingOf(founding.clusterId, founding);
     if (encodeFounding(current).equals(encodeFounding(founding))) return;
     this.#tokensAbove = founding.tokensAbove;
+    this.#startsOver = founding.startsOver === true;
     this.#founding = undefined;
   }
 
-  #foundingOf(clusterId: string, tokensAbove: number): Founding {
+  #foundingOf(clusterId: string, request: Pick<Founding, 'tokensAbove' | 'startsOver'>): Founding {
+    const { tokensAbove, startsOver } = request;
     const { partitionCount, peers } = this.#options;
-    return { clusterId, tokensAbove, partitionCount: Math.max(1, partitionCount), peers };
+    const founding = { clusterId, tokensAbove, partitionCount: Math.max(1, partitionCount), peers };
+    return startsOver === true ? { ...founding, startsOver } : founding;
   }
 
   #adopt(founding: Founding): void {

@@ -50,6 +50,7 @@ import {
   nextMembership,
   RecordCheck,
 } from './membership.ts';
+import { OldVoters } from './old-voters.ts';
 import { PeerClocks, type PeerClocksOptions } from './peer-clocks.ts';
 import { PeerQuestions, type PeerQuestionsOptions } from './peer-questions.ts';
 import { OldNodes, predecessorsOf } from './predecessors.ts';
@@ -76,6 +77,7 @@ export class Cluster {
   readonly #options: ClusterDependencies;
   readonly #addresses: AddressBook;
   readonly #acceptance: Acceptance;
+  readonly #oldVoters: OldVoters;
   readonly #claims: Claims | undefined;
   readonly #recordCheck: RecordCheck | undefined;
   readonly #memories: MemberMemories | undefined;
@@ -99,6 +101,8 @@ export class Cluster {
     this.questions = new PeerQuestions(options, this);
     this.#addresses = new AddressBook(options);
     this.#acceptance = new Acceptance(options);
+    this.#oldVoters = new OldVoters(options);
+    this.#oldVoters.report(options.nodeId, this.#acceptance.logEnds);
     this.#probations = options.partitions.map((partition) => this.#createProbation(partition));
     const [meta] = options.partitions;
     this.#startMs = options.monotonicMs();
@@ -261,9 +265,15 @@ export class Cluster {
     sendControl(hello.nodeId, encodeControl({ kind: 'logs', nodeId, ends }));
   }
 
+  linkDown(nodeId: number, direction: LinkDirection): void {
+    this.health.linkDown(nodeId, direction);
+    if (direction === 'incoming') this.#oldVoters.linkDown(nodeId);
+  }
+
   /** Called every tick. */
   tick(): void {
     this.#acceptance.tick();
+    this.#oldVoters.count();
     this.#claims?.tick();
     this.settingChanges?.check();
     this.questions.tick();
@@ -358,7 +368,8 @@ export class Cluster {
       case 'left-out':
         return this.#options.onLeftOut?.(message);
       case 'logs':
-        return this.#acceptance.receive(message.nodeId, message.ends);
+        this.#acceptance.receive(message.nodeId, message.ends);
+        return this.#oldVoters.report(message.nodeId, message.ends);
       case 'health':
         return this.health.receive(message.nodeId, message.report);
       case 'delay':

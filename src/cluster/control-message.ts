@@ -67,6 +67,9 @@ const kindCodes = {
   replace: 15,
 } as const;
 
+/** Every release of this protocol version takes any role above 0 for a voter. */
+const VOTER_WITH_LOSS = 2;
+
 const topics: readonly PeerQuestion['topic'][] = ['subscribers', 'connections'];
 
 const roles = ['learner', 'voter', 'removed'] as const;
@@ -153,13 +156,7 @@ export function decodeControl(body: Buffer): ControlMessage {
   if (code === kindCodes.health)
     return { kind: 'health', nodeId, report: readHealthReport(reader) };
   if (code === kindCodes.logs) {
-    const ends = readRest(reader, () => ({
-      lastTerm: reader.varint(),
-      lastIndex: reader.varint(),
-      isVoter: reader.u8() > 0,
-      copyToken: reader.varint(),
-    }));
-    return { kind: 'logs', nodeId, ends };
+    return { kind: 'logs', nodeId, ends: readRest(reader, () => readLogEnd(reader)) };
   }
   if (code === kindCodes.claim) {
     const incarnation = reader.varint();
@@ -211,12 +208,18 @@ function readRest<Item>(reader: ByteReader, readItem: () => Item): readonly Item
 
 function writeLogEnd(
   writer: ByteWriter,
-  { lastTerm, lastIndex, isVoter, copyToken }: LogEnd,
+  { lastTerm, lastIndex, isVoter, copyToken, hasLostLeases }: LogEnd,
 ): void {
   writer.varint(lastTerm);
   writer.varint(lastIndex);
-  writer.u8(Number(isVoter));
+  writer.u8(hasLostLeases === true ? VOTER_WITH_LOSS : Number(isVoter));
   writer.varint(copyToken);
+}
+
+function readLogEnd(reader: ByteReader): LogEnd {
+  const [lastTerm, lastIndex, role] = [reader.varint(), reader.varint(), reader.u8()];
+  const loss = role === VOTER_WITH_LOSS && { hasLostLeases: true };
+  return { lastTerm, lastIndex, isVoter: role > 0, copyToken: reader.varint(), ...loss };
 }
 
 function writeSettings(writer: ByteWriter, { values, masterNames }: SettingsReport): void {

@@ -1,6 +1,7 @@
 import type { ByteString } from '../base/byte-string.ts';
 import { isCandidate } from '../base/candidate.ts';
 import { ChurnMap } from '../base/churn-map.ts';
+import { Deadlines } from '../base/deadlines.ts';
 import { FatalAssertionError } from '../base/errors.ts';
 import { limits } from '../base/limits.ts';
 import { SortedList } from '../base/sorted-list.ts';
@@ -103,6 +104,8 @@ export class WaitQueue {
   #seenCount = 0;
   /** The queues of keys that have changed since `findNext` last found nothing for them. */
   readonly #changed = new Set<KeyQueue>();
+  /** The requests that a recovery period holds back. They are in no line, so they block nothing. */
+  #deferred = new Deadlines<Place>();
   readonly #bugs = new WeakMap<WaitingRequest, { readonly thrown: unknown }>();
 
   constructor(partition: Partition) {
@@ -153,8 +156,12 @@ export class WaitQueue {
     return this.size < limits.waitingCountMax && !keysOfWait(request).some(isFull);
   }
 
-  /** Queues a request that has just run, and for which there is room. */
-  add(request: WaitingRequest): void {
+  /**
+   * Queues a request that has just run, and for which there is room.
+   *
+   * @param dueMs if set, the request doesn't run again until `admitDue` reaches this log time
+   */
+  add(request: WaitingRequest, dueMs?: number): void {
     const { command, work } = request;
     const { db } = work;
     const keys = keysOfWait(request);
@@ -181,10 +188,22 @@ export class WaitQueue {
       // Requests that waited at an earlier leader arrive in any order.
       if (queue.places.last !== place && this.#isShared(queue)) this.#changed.add(queue);
     }
-    if (command.wait?.needsAllKeys === true) this.#joinParty(place);
-    else for (const queue of queues) lineOf(queue, command).add(place);
+    if (dueMs === undefined) this.#lineUp(place);
+    else this.#deferred.add(place, dueMs);
     // Its party may now wait for a key that doesn't block it.
     if (this.#bugs.has(request)) for (const queue of queues) this.#changed.add(queue);
+  }
+
+  /** Lets the requests that are due at this log time take their places in the lines. */
+  admitDue(timeMs: number): void {
+    for (
+      let place = this.#deferred.takeDue(timeMs);
+      place;
+      place = this.#deferred.takeDue(timeMs)
+    ) {
+      this.#lineUp(place);
+      for (const queue of place.queues) this.#changed.add(queue);
+    }
   }
 
   /** Removes and returns a request; undefined if it doesn't wait here. */
@@ -193,6 +212,7 @@ export class WaitQueue {
     if (place === undefined) return undefined;
     this.#byId.delete(requestId);
     addTo(this.#nodes, place.request.nodeId, -1);
+    this.#deferred.delete(place);
     this.#leaveParty(place);
     for (const queue of place.queues) {
       leave(queue, place);
@@ -308,6 +328,7 @@ export class WaitQueue {
     this.#parties.clear();
     this.#nodes.clear();
     this.#changed.clear();
+    this.#deferred = new Deadlines();
     for (const request of all) request.lose('dropped', leaderLost);
   }
 
@@ -425,6 +446,12 @@ export class WaitQueue {
       if (blocker !== undefined && isEarlier(blocker)) return blocker;
     }
     return undefined;
+  }
+
+  #lineUp(place: Place): void {
+    const { command } = place.request;
+    if (command.wait?.needsAllKeys === true) this.#joinParty(place);
+    else for (const queue of place.queues) lineOf(queue, command).add(place);
   }
 
   #joinParty(place: Place): void {

@@ -1,3 +1,4 @@
+import type { ByteString } from '../base/byte-string.ts';
 import { isCandidate } from '../base/candidate.ts';
 import { assert } from '../base/errors.ts';
 import { limits } from '../base/limits.ts';
@@ -6,13 +7,14 @@ import { keysOf } from '../commands/command.ts';
 import { commandsOf, type Work } from '../commands/connection/work.ts';
 import { timeLimitReply } from '../commands/context.ts';
 import { findOwnerOfRequest } from '../keyspace/holders.ts';
-import { ownError, type Reply } from '../resp/reply.ts';
+import { recoveryRefusal } from '../policies/recovery/period.ts';
+import { NULL, NULL_ARRAY, ownError, type Reply } from '../resp/reply.ts';
 import type { Turn } from '../scheduler/turn.ts';
 import type { Worker } from '../scheduler/work-queue.ts';
 import { type Containment, isBug } from './containment.ts';
 import type { PartitionContext, PartitionMap } from './partition-map.ts';
 import type { Request } from './request.ts';
-import { isWaiting, type KeyQueue, type WaitingRequest } from './wait-queue.ts';
+import { isWaiting, type KeyQueue, keysOfWait, type WaitingRequest } from './wait-queue.ts';
 
 export interface WaitingOptions {
   readonly partitions: PartitionMap;
@@ -21,7 +23,7 @@ export interface WaitingOptions {
   readonly beginTurn: () => void;
   /** Prepares the context for the command of a parked request. */
   readonly enter: (context: PartitionContext, request: WaitingRequest) => void;
-  /** Runs a parked request, and withholds its reply. */
+  /** Runs a parked request, and withholds its reply, unless `maybeDefer` keeps it. */
   readonly runAgain: (context: PartitionContext, request: WaitingRequest) => void;
 }
 
@@ -37,11 +39,16 @@ const TOO_MANY_WAITING = ownError(
  * A command that may wait runs like any other. Only if it returns nil is it parked in the
  * `WaitQueue` of its partition. When one of its keys changes, it runs again. Its time limit belongs
  * to the node of its client, which sends `end-wait`.
+ *
+ * A request that a recovery period refuses is parked too, but *deferred*: it runs again only when
+ * its time has come, and other requests pass it until then.
  */
 export class Waiting {
   readonly #options: WaitingOptions;
   /** One per partition. Each is queued while `serve` has to continue in the next turn. */
   readonly #workers: readonly Worker[];
+  /** The log time until which each request was last deferred. */
+  readonly #dueMs = new WeakMap<WaitingRequest, number>();
 
   constructor(options: WaitingOptions) {
     this.#options = options;
@@ -56,9 +63,11 @@ export class Waiting {
     });
   }
 
-  /** Parks a request that has just run, if it may wait and got nil. Returns false otherwise. */
+  /** Parks a request that has just run, if it may wait for its lock. Returns false otherwise. */
   maybePark(context: PartitionContext, request: Request, reply: Reply): boolean {
-    if (!request.mayWait || (reply.kind !== 'null' && reply.kind !== 'null-array')) return false;
+    if (!request.mayWait) return false;
+    const dueMs = context.policies.recovery.findDueMs(reply);
+    if (dueMs === undefined && reply.kind !== 'null' && reply.kind !== 'null-array') return false;
     assert(isWaiting(request), 'only commands wait');
     const { queue } = context;
     const refusal =
@@ -67,8 +76,23 @@ export class Waiting {
       request.finish(refusal);
       return true;
     }
-    request.park(request.hasTicket ? request.ticket : queue.ticketFor(request), reply);
-    queue.add(request);
+    const nil = request.command.wait?.needsAllKeys === true ? NULL_ARRAY : NULL;
+    const ticket = request.hasTicket ? request.ticket : queue.ticketFor(request);
+    request.park(ticket, dueMs === undefined ? reply : nil);
+    if (!this.maybeDefer(context, request, reply)) queue.add(request);
+    return true;
+  }
+
+  /** Queues a parked request that a recovery period has just refused. Returns false otherwise. */
+  maybeDefer(
+    { queue, policies }: PartitionContext,
+    request: WaitingRequest,
+    reply: Reply,
+  ): boolean {
+    const dueMs = policies.recovery.findDueMs(reply);
+    if (dueMs === undefined) return false;
+    this.#dueMs.set(request, dueMs);
+    queue.add(request, dueMs);
     return true;
   }
 
@@ -81,7 +105,9 @@ export class Waiting {
     const { requestId, db, keys } = work;
     const request = queue.take(requestId);
     if (request?.state === 'parked') {
-      request.withhold(this.#timeoutReplyOf(context, request));
+      request.withhold(
+        this.#findDeferral(context, request) ?? this.#timeoutReplyOf(context, request),
+      );
       partition.withhold(request);
     }
     // With keys, the client has disconnected or cancelled the wait; see `AsyncWaits.cancelFor`.
@@ -108,6 +134,7 @@ export class Waiting {
   serveFirst(context: PartitionContext, work: Work): void {
     const { queue, keyspace, commands } = context;
     const untilMicros = this.#options.turn.begin() + limits.turnMicrosMax;
+    admitDue(context);
     for (const { db, args } of commandsOf(work)) {
       const command = commands.find(args);
       for (const key of (command && keysOf(command, args)) ?? []) {
@@ -140,6 +167,21 @@ export class Waiting {
     }
   }
 
+  /** Nil says that another client holds the lock, so a wait that was deferred gets an error. */
+  #findDeferral(
+    { keyspace, policies }: PartitionContext,
+    request: WaitingRequest,
+  ): Reply | undefined {
+    const dueMs = this.#dueMs.get(request);
+    if (dueMs === undefined) return undefined;
+    const leftMs =
+      policies.recovery.findBeginMs(keyspace) === undefined ? 0 : dueMs - keyspace.nowMs;
+    const { command, work } = request;
+    const isFree = (key: ByteString): boolean =>
+      command.wait?.canRun(keyspace.peek(work.db, key), work.args, true) === true;
+    return leftMs > 0 || keysOfWait(request).every(isFree) ? recoveryRefusal(leftMs) : undefined;
+  }
+
   #timeoutReplyOf(context: PartitionContext, request: WaitingRequest): Reply {
     const attempt = new Attempt(context);
     this.#options.enter(context, request);
@@ -159,6 +201,7 @@ export class Waiting {
   #serveChanged(context: PartitionContext): boolean {
     const { queue, partition } = context;
     if (queue.size === 0 || !partition.ready) return true;
+    admitDue(context);
     const untilMicros = this.#options.turn.readClock() + limits.turnMicrosMax;
     for (const changed of queue.changed) {
       if (!this.#serveKey(context, changed, untilMicros, true)) return false;
@@ -197,11 +240,17 @@ export class Waiting {
         continue;
       }
       runAgain(context, next);
+      if (next.state === 'parked') continue;
       const { nowMs, history } = context.keyspace;
       if (!isStandby(next)) history.counts.waitMs.add(nowMs - next.ticket.sinceMs);
     }
     return queue.isChecked(waiting);
   }
+}
+
+function admitDue({ queue, keyspace, policies }: PartitionContext): void {
+  const isRecovering = policies.recovery.findBeginMs(keyspace) !== undefined;
+  queue.admitDue(isRecovering ? keyspace.nowMs : Number.POSITIVE_INFINITY);
 }
 
 function isStandby({ command, work }: WaitingRequest): boolean {

@@ -20,6 +20,8 @@ export interface ClusterStatus {
   readonly leadersWarning?: string;
   /** Names the nodes on which requests wait so long that leases can be lost. */
   readonly overloadWarning?: string;
+  /** Describes the recovery period, in which the server refuses some new locks. */
+  readonly recoveryWarning?: string;
   /** The clusters that this one has replaced, as `CLUSTER@HOST:PORT` for each of their members. */
   readonly predecessors?: readonly string[];
   /** The peer addresses at which nodes of those clusters are still running. */
@@ -48,6 +50,9 @@ export function clusterStatusOf(reply: unknown): ClusterStatus {
     ...(status.has('leaders-warning') && { leadersWarning: String(status.get('leaders-warning')) }),
     ...(status.has('overload-warning') && {
       overloadWarning: String(status.get('overload-warning')),
+    }),
+    ...(status.has('recovery-warning') && {
+      recoveryWarning: String(status.get('recovery-warning')),
     }),
     ...(status.has('predecessors') && { predecessors: listOf('predecessors') }),
     ...(status.has('old-nodes') && { oldNodes: listOf('old-nodes') }),

@@ -1,5 +1,6 @@
 import { FencepostError } from '../base/errors.ts';
 import { limits } from '../base/limits.ts';
+import { recoveryWarning } from '../base/recovery-text.ts';
 import { timing } from '../base/timing.ts';
 import type { Entrance, WaitingNode } from '../cluster/bootstrap.ts';
 import { isStalled } from '../cluster/health-report.ts';
@@ -16,7 +17,7 @@ import { Backups } from '../recovery/backup.ts';
 import { Checkpointer } from '../recovery/checkpointer.ts';
 import { findTokenWarning, tokenFloorAt } from '../recovery/clock-tokens.ts';
 import { FolderMark } from '../recovery/folder-mark.ts';
-import { leapIfForked } from '../recovery/fork.ts';
+import { leapIfForked, passLeap } from '../recovery/fork.ts';
 import {
   isDamage,
   type OpenData,
@@ -25,9 +26,11 @@ import {
   recoverPartitions,
   reopenDamaged,
 } from '../recovery/open-data.ts';
+import { endStartOver } from '../recovery/start-over.ts';
 import type { ErrorReply } from '../resp/reply.ts';
 import { Router } from '../routing/router.ts';
 import type { Turn } from '../scheduler/turn.ts';
+import { nodeDisk } from '../store/platform.ts';
 import type { Store } from '../store/store.ts';
 import { LoopClock } from './clock.ts';
 import { Engine } from './engine.ts';
@@ -177,7 +180,8 @@ async function load(
     const leap = await leapIfForked(store, { folder, mark, isMoving, tokensFollowClock, log });
     const partitions = await recoverPartitions(store, options, founders);
     store.forgetRecovered();
-    if (leap !== undefined) for (const each of partitions) each.raiseLostToken(leap.lostToken);
+    endStartOver({ disk: nodeDisk, folder });
+    if (leap !== undefined) passLeap(leap, partitions, store);
     return { ...data, cluster: data.cluster && { ...data.cluster, leap }, partitions, mark };
   } catch (failure) {
     await mark.close();
@@ -200,6 +204,10 @@ function isSettled({ ready, keyspace }: Partition): boolean {
   return ready && !keyspace.hasUncommitted;
 }
 
+function isInRecovery({ recoveringMs }: Partition): boolean {
+  return recoveringMs !== undefined;
+}
+
 /** A running node: its partitions, storage, peer connections and clock, driven by a `TurnLoop`. */
 export class RunningNode {
   readonly router: Router;
@@ -219,6 +227,7 @@ export class RunningNode {
   readonly #loop: TurnLoop;
   #loggedDiskStall = false;
   #loggedSlowWrite = false;
+  #loggedRecovery = false;
   #loggedTokenWarning = false;
   #nextTokenCheckMs = 0;
   #failed = false;
@@ -314,6 +323,12 @@ export class RunningNode {
     if (this.#options.tokensFollowClock !== true) return undefined;
     const tokens = this.partitions.map(({ keyspace }) => keyspace.committed.lastToken);
     return findTokenWarning(Math.max(...tokens), this.#clock.wallMs);
+  }
+
+  /** Describes the recovery period; undefined if none is running. */
+  get recoveryWarning(): string | undefined {
+    const times = this.partitions.flatMap(({ recoveringMs }) => recoveringMs ?? []);
+    return times.length === 0 ? undefined : recoveryWarning(Math.min(...times));
   }
 
   status(): NodeStatus {
@@ -415,6 +430,7 @@ export class RunningNode {
     this.#overload.tick();
     this.#logSlowWrite();
     this.#logDiskStall();
+    this.#logRecovery();
     if (this.#options.tokensFollowClock === true) this.#logTokenWarning();
     this.#memory.update();
   }
@@ -426,6 +442,14 @@ export class RunningNode {
     if (wasLogged || !this.#loggedSlowWrite) return;
     const { dataFolder, log } = this.#options;
     log(`a write to the log takes more than ${timing.diskWarnMs} ms`, { dataFolder }, 'warn');
+  }
+
+  #logRecovery(): void {
+    const isRecovering = this.partitions.some(isInRecovery);
+    if (isRecovering === this.#loggedRecovery) return;
+    this.#loggedRecovery = isRecovering;
+    const ended = 'the recovery period is over, so the server grants all locks again';
+    this.#options.log(this.recoveryWarning ?? ended, {}, isRecovering ? 'warn' : 'info');
   }
 
   #logDiskStall(): void {

@@ -15,6 +15,7 @@ import type { EffectListener } from '../keyspace/effect-recorder.ts';
 import type { Keyspace } from '../keyspace/keyspace.ts';
 import { type Lease, type Token, tokenOf } from '../keyspace/lease.ts';
 import type { LockEventListener } from '../keyspace/lock-history.ts';
+import { findRecoveryMs, recoveryPlaceOf } from '../keyspace/recovery-record.ts';
 import { Policies, type PolicyOptions } from '../policies/hooks.ts';
 import type { Raft } from '../raft/raft.ts';
 import type { Output } from '../raft/replica.ts';
@@ -269,6 +270,15 @@ export class Partition {
     return this.#held.count;
   }
 
+  /** The time since the committed recovery period began; undefined if none is running. */
+  get recoveringMs(): number | undefined {
+    const { committed } = this.#keyspace;
+    const { db, key } = recoveryPlaceOf(committed);
+    const nowMs = this.#clock.now(this.#monotonicMs);
+    const beginMs = findRecoveryMs(committed.find(db, key), nowMs);
+    return beginMs === undefined ? undefined : Math.max(0, nowMs - beginMs);
+  }
+
   get monotonicMs(): number {
     return this.#monotonicMs;
   }
@@ -299,6 +309,7 @@ export class Partition {
     this.#isCommitUnannounced = false;
     this.#keyspace.committed.packUnused();
     this.policies.tick();
+    this.policies.recovery.follow(this.#keyspace, this.servingTerm > 0);
     this.raft.tick(writeTicks);
     if (!this.raft.hasOutputToSend) this.#followRole();
   }
@@ -400,6 +411,15 @@ export class Partition {
     if (token > this.#lostToken) this.#lostToken = token;
     this.raft.leapTerm(termAfterFork(token));
     if (this.#ready && this.#keyspace.lastToken < token) this.#keyspace.raiseToken(token);
+  }
+
+  /**
+   * Calls for a recovery period, which begins at once if this replica leads. Must be called during
+   * a turn, and after `raiseLostToken`; see `RecoveryPeriod.callFor`.
+   */
+  callForRecovery(afterToken: number | undefined): void {
+    this.policies.recovery.callFor(afterToken);
+    this.policies.recovery.follow(this.#keyspace, this.servingTerm > 0);
   }
 
   /** Applies committed entries and releases the outcomes that were waiting for them. */
@@ -713,6 +733,7 @@ export class Partition {
     const floor = tokenOf(Math.max(this.#lostToken, this.#tokensAbove, committed.tokenCeiling));
     if (lastToken < floor) this.#keyspace.raiseToken(floor);
     this.#tokenCeiling = committed.tokenCeiling;
+    this.policies.recovery.follow(this.#keyspace, true);
   }
 
   #setKeyspaceTime(delayMs: number): void {

@@ -17,6 +17,7 @@ import { Guard, guarding } from './guard/guard.ts';
 import { renewKeyRecord } from './guard/guard-record.ts';
 import { applyLateRule, type FinishedRequest, noteRun } from './late/lateness.ts';
 import { RecentWrites } from './late/recent-writes.ts';
+import { RecoveryPeriod } from './recovery/period.ts';
 import { countingVotes, runScriptCountingVotes } from './redlock/counting-votes.ts';
 import { RedlockDetector } from './redlock/redlock-detector.ts';
 import { renewRecord } from './redlock/vote-record.ts';
@@ -30,6 +31,7 @@ import { renewRecord } from './redlock/vote-record.ts';
  *       and runScript                        redlock: runs the command on each view of its keys
  *   abortsRequest                        redlock: an error of the port undoes the whole request
  *   judge                                late: drops the request if a newer write has overtaken it
+ *                                        recovery: refuses a lock that an old holder may still have
  *   observe                              redlock, then doctor: report faults, and change nothing
  *   counted                              late: records the writes
  *   applied           every replica      late, then doctor: follow the log
@@ -68,6 +70,7 @@ export class Policies implements CommandHooks {
   readonly doctor: Doctor;
   readonly guard: Guard;
   readonly activity: LockDetails;
+  readonly recovery = new RecoveryPeriod();
   readonly runScript = runScriptCountingVotes;
   afterScriptCall: CommandHooks['afterScriptCall'] = undefined;
   /** Undefined in partition 0, and on a single node, where no request overtakes a delayed one. */
@@ -116,8 +119,9 @@ export class Policies implements CommandHooks {
     request: FinishedRequest,
     firstEffect: number,
   ): ErrorReply | undefined {
-    if (request.delay.state === 'in-time' || this.#writes === undefined) return undefined;
-    return applyLateRule(this.#writes, context, request, firstEffect);
+    const writes = request.delay.state === 'in-time' ? undefined : this.#writes;
+    const late = writes && applyLateRule(writes, context, request, firstEffect);
+    return late ?? this.recovery.judge(context, request.work, firstEffect);
   }
 
   /** Adds notes about a request to the turn. If this throws, the caller must remove them. */

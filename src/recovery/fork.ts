@@ -6,6 +6,7 @@ import { beginRestore } from '../keyspace/checkpoint.ts';
 import { CommittedState } from '../keyspace/committed-state.ts';
 import { decodeEffects } from '../keyspace/effect.ts';
 import { tokenOf } from '../keyspace/lease.ts';
+import type { Partition } from '../partition/partition.ts';
 import { folders } from '../store/recover.ts';
 import type { Store } from '../store/store.ts';
 import type { Identity, RecoveredPartition } from '../store/types.ts';
@@ -25,22 +26,27 @@ import { tokenAfterFork } from './restored-tokens.ts';
  *   2. Another node may lead. So until the leap is in its log, a cluster node reports the token to
  *      its peers, also after a restart, and their leaders raise the tokens at once.
  *   3. A copy is marked as the original after step 1, in a cluster once the others accept it.
+ *
+ * A copy, a repaired folder and a start-over may also have lost leases. The identity file notes
+ * that with the leap, and a recovery period begins in the entry that raises the tokens.
  */
 
 interface ForkOptions {
   readonly folder: string;
-  readonly mark: FolderMark;
+  readonly mark: Pick<FolderMark, 'origin' | 'markOriginal'>;
   /** Whether the node starts at new addresses, which looks the same for a copy. */
   readonly isMoving: boolean;
   /** Whether the node runs with `--tokens-above now`. */
   readonly tokensFollowClock?: boolean | undefined;
+  /** Only the simulator replaces the wall clock. */
+  readonly wallMs?: () => number;
   readonly log: Log;
 }
 
 /**
  * Called at each start, before the partitions are loaded.
  *
- * @returns the leap that a cluster node has to report to its peers
+ * @returns the leap that some partition has yet to commit. A cluster node reports it to its peers.
  */
 export async function leapIfForked(
   store: Store,
@@ -50,21 +56,31 @@ export async function leapIfForked(
   const origin = await mark.origin();
   const isCopy = origin !== 'original';
   if (isMoving || isCopy) {
-    const tokensAbove = await leap(store, options);
-    log(`${warningOf(origin, isMoving)}; see docs/operate/backup.md`, { tokensAbove }, 'warn');
+    const awaitsPeriod = store.identity.hasLostLeases === true && !isLeapInLog(store);
+    const tokensAbove = await leap(store, options, isCopy || awaitsPeriod);
+    log(`${warningOf(origin)}; see docs/operate/backup.md`, { tokensAbove }, 'warn');
   }
-  const { lostToken, peers } = store.identity;
-  const isInLog = (partition: RecoveredPartition): boolean =>
-    lastTokenOf(partition, lostToken) >= lostToken;
-  const isPending = peers.size > 1 && (isCopy || ![...store.recovered.values()].every(isInLog));
-  if (!isCopy || !isPending) await mark.markOriginal();
+  const { lostToken, hasLostLeases = false, peers } = store.identity;
+  const isPending = isCopy || !isLeapInLog(store);
+  if (!isCopy || peers.size <= 1) await mark.markOriginal();
   if (!isPending) return undefined;
   return {
     lostToken: tokenOf(lostToken),
+    hasLostLeases,
     // All nodes of a move may be copies, and a majority of them suffices.
     awaitsAcceptance: isCopy && !isMoving,
     markOriginal: () => mark.markOriginal(),
   };
+}
+
+/** Tells the loaded partitions about a leap that they have yet to commit. */
+export function passLeap(leap: PendingLeap, partitions: readonly Partition[], store: Store): void {
+  if (store.identity.peers.size > 1) {
+    // The other nodes may have the leases, so `OldVoters` decides on a recovery period.
+    for (const each of partitions) each.raiseLostToken(leap.lostToken);
+  } else if (leap.hasLostLeases) {
+    for (const each of partitions.slice(1)) each.callForRecovery(leap.lostToken);
+  }
 }
 
 /**
@@ -81,20 +97,32 @@ export function writtenAtMs(
   return Math.floor(Math.max(fs.statSync(log).mtimeMs, ...times));
 }
 
-function warningOf(origin: 'original' | 'copy' | 'repaired', isMoving: boolean): string {
+function isLeapInLog({ identity: { lostToken }, recovered }: Store): boolean {
+  // A single node has no partitions before its first write.
+  if (recovered.size < 2) return lostToken === 0;
+  return [...recovered.values()].every((each) => lastTokenOf(each, lostToken) >= lostToken);
+}
+
+function warningOf(origin: 'original' | 'copy' | 'repaired'): string {
   if (origin === 'repaired') return 'the data folder was repaired, so new tokens leap';
-  const what = isMoving ? 'a node at a new address may be a copy' : 'the data folder is a copy';
+  if (origin === 'copy') return 'the data folder is a copy, so new tokens leap';
   const risk = 'If its original has run since, the locks that it granted are unknown here';
-  return `${what}, so new tokens leap. ${risk}`;
+  return `a node at a new address may be a copy, so new tokens leap. ${risk}`;
 }
 
 /** Stores a leap above all tokens in the folder. Returns the token above which new ones start. */
-async function leap(store: Store, { folder, tokensFollowClock }: ForkOptions): Promise<number> {
+async function leap(
+  store: Store,
+  { folder, tokensFollowClock, wallMs = Date.now }: ForkOptions,
+  hasLostLeases: boolean,
+): Promise<number> {
   const lastToken = Math.max(0, ...[...store.recovered.values()].map((it) => lastTokenOf(it)));
   const { identity } = store;
   const savedAtMs = writtenAtMs(folder, identity);
-  const saved = { lastToken, tokensAbove: identity.lostToken, savedAtMs, nowMs: Date.now() };
-  await store.raiseLostToken(tokenAfterFork({ ...saved, tokensFollowClock }));
+  const saved = { lastToken, tokensAbove: identity.lostToken, savedAtMs, nowMs: wallMs() };
+  // The leap counts as pending only while the log lacks its token.
+  const token = Math.max(tokenAfterFork({ ...saved, tokensFollowClock }), lastToken + 1);
+  await store.raiseLostToken(token, hasLostLeases);
   return store.identity.lostToken;
 }
 

@@ -1,6 +1,7 @@
 import type { ByteString } from '../base/byte-string.ts';
 import { ChurnMap, ChurnSet } from '../base/churn-map.ts';
 import type { Deadlines } from '../base/deadlines.ts';
+import { findErrorKind } from '../base/error-kind.ts';
 import { assert } from '../base/errors.ts';
 import { limits } from '../base/limits.ts';
 import { timing } from '../base/timing.ts';
@@ -223,7 +224,9 @@ export class AsyncWaits {
     const run = wait.isBehind ? new Request({ kind: 'read-index' }) : wait.request;
     run.onDone((reply) => {
       this.#endTry(wait);
-      const mustWait = reply.kind === (wait.isBehind ? 'integer' : nilOf(wait.command).kind);
+      const isTaken = reply.kind === (wait.isBehind ? 'integer' : nilOf(wait.command).kind);
+      const isEarly = reply.kind === 'error' && findErrorKind(reply.text) === 'recovering';
+      const mustWait = isTaken || (isEarly && wait.call.waitMs > 0);
       if (!mustWait) return this.#finish(wait, reply);
       const refusal = this.#findRefusal(wait);
       if (refusal !== undefined) return this.#finish(wait, refusal);

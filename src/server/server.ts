@@ -46,7 +46,7 @@ interface ServerOptions {
 }
 
 export type ServedNode = Pick<RunningNode, 'status' | 'view' | 'administer'> &
-  Partial<Pick<RunningNode, 'backups' | 'tokenWarning' | 'router'>>;
+  Partial<Pick<RunningNode, 'backups' | 'tokenWarning' | 'recoveryWarning' | 'router'>>;
 
 /** The process-wide state and services that commands use, in every state of the node. */
 export class Server implements ServerPort {
@@ -170,8 +170,7 @@ export class Server implements ServerPort {
     const { waiting, running } = this.#node;
     const { administer, backups } = running ?? {};
     if (waiting !== undefined) done(administerWaiting(waiting, request));
-    else if (request.kind === 'status')
-      done(statusReply(this.cluster, request, running?.tokenWarning));
+    else if (request.kind === 'status') done(statusReply(this.cluster, request, running));
     else if (request.kind === 'backup' && backups !== undefined)
       void backups.handle(request, this.sessions).then(done);
     else if (administer !== undefined) administer(request, done);
@@ -231,7 +230,7 @@ export function noClusterReply(waiting: WaitingNode): ErrorReply {
 
 const WAS_MEMBER = error(
   'ERR this machine has held a cluster, and an empty one would grant its locks again; restore a ' +
-    'backup with "fencepost cluster setup --restore", or add --start-over once no lock is in use',
+    'backup with "fencepost cluster setup --restore", or add --start-over to give up the old data',
 );
 
 /** Operators can only ask a node without a cluster to create one. */

@@ -31,7 +31,8 @@ const magic = Buffer.from('FENCEID1', 'latin1');
 
 /**
  * A slot stores `lostToken` in two parts. The multiples of this unit have been there since the
- * first release. The remainder and `writtenAtMs` end a slot, where older builds ignore them.
+ * first release. The remainder, `writtenAtMs` and `hasLostLeases` end a slot, where older builds
+ * ignore them.
  */
 const lostTokenUnit = 2 ** 40;
 
@@ -48,6 +49,7 @@ export interface IdentityRecord {
   readonly incarnation: number;
   /** See `Identity`. */
   readonly lostToken: number;
+  readonly hasLostLeases?: boolean;
   readonly writtenAtMs: number;
   /** The first segment of the log. */
   readonly firstSegment: number;
@@ -91,7 +93,7 @@ export function identityOf(record: IdentityRecord): Identity {
   const { clusterId, nodeId, incarnation, lostToken, writtenAtMs, peers, peerAddress } = record;
   const floors = [...record.partitions].map(([id, floor]) => [id, floor.index] as const);
   const node = { clusterId, nodeId, incarnation, lostToken, writtenAtMs, peers, peerAddress };
-  return { ...node, floors: new Map(floors) };
+  return { ...node, ...(record.hasLostLeases && { hasLostLeases: true }), floors: new Map(floors) };
 }
 
 /** Encodes one slot. */
@@ -123,8 +125,8 @@ export function encodeIdentity(record: IdentityRecord, generation: number): Buff
     writeText(writer, address);
   }
   const remainder = record.lostToken % lostTokenUnit;
-  if (remainder > 0 || record.writtenAtMs > 0) writer.varint(remainder);
-  if (record.writtenAtMs > 0) writer.varint(record.writtenAtMs);
+  const ends = [remainder, record.writtenAtMs, Number(record.hasLostLeases === true)];
+  for (const end of ends.slice(0, ends.findLastIndex((each) => each > 0) + 1)) writer.varint(end);
   const bytes = writer.take();
   assert(
     bytes.length <= slotBytes,
@@ -161,7 +163,8 @@ function readSlot(file: Buffer, start: number, path: string): ReadIdentity | und
   const addresses = readPeers(reader);
   const lostToken = unitCount * lostTokenUnit + (reader.done ? 0 : reader.varint());
   const writtenAtMs = reader.done ? 0 : reader.varint();
-  const node = { clusterId, nodeId, incarnation, lostToken, writtenAtMs };
+  const loss = !reader.done && reader.varint() === 1 && { hasLostLeases: true };
+  const node = { clusterId, nodeId, incarnation, lostToken, writtenAtMs, ...loss };
   const record = { ...node, firstSegment, floor, partitions, ...addresses };
   return { record, generation };
 }

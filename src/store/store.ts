@@ -280,8 +280,9 @@ export class Store {
    *
    * @throws FencepostError DISK_FULL, DISK_FAILED
    */
-  raiseLostToken(token: number): Promise<void> {
-    this.#identity = { ...this.#identity, lostToken: Math.max(this.#identity.lostToken, token) };
+  raiseLostToken(token: number, hasLostLeases = false): Promise<void> {
+    const lostToken = Math.max(this.#identity.lostToken, token);
+    this.#identity = { ...this.#identity, lostToken, hasLostLeases };
     this.#noteTime();
     return this.setPeers(this.#identity.peers);
   }

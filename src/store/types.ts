@@ -91,6 +91,8 @@ export interface Identity {
   readonly incarnation: number;
   /** Tokens start above this one, because acknowledged grants may be lost (`recovery/fork.ts`). */
   readonly lostToken: number;
+  /** Whether leases may be lost too, so that a recovery period must begin with that leap. */
+  readonly hasLostLeases?: boolean;
   /** The Unix time at which the log or `lostToken` last changed, to a second; 0 if unknown. */
   readonly writtenAtMs: number;
   /** The last index of each partition's log when the identity file was last written. */
@@ -123,6 +125,7 @@ export interface CreateIdentity {
   readonly incarnation?: number;
   /** 0 by default; see `Identity`. */
   readonly lostToken?: number;
+  readonly hasLostLeases?: boolean;
   readonly peers?: ReadonlyMap<number, string>;
   readonly peerAddress?: string;
 }

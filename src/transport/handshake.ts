@@ -67,6 +67,8 @@ export interface WaitingState {
   readonly founding: string;
   /** Set if a new cluster was requested. Its tokens must be above this one. */
   readonly tokensAbove: number | undefined;
+  /** Whether that cluster replaces a lost one. */
+  readonly startsOver?: boolean;
 }
 
 export interface HandshakeOptions {
@@ -490,11 +492,15 @@ function readHello(reader: ByteReader): PeerHello {
   return reader.u8() === 1 ? { ...hello, waiting: readWaitingState(reader) } : hello;
 }
 
+/** A node that doesn't know `startOver` takes it for `none`, and so creates no cluster for it. */
+const requestCodes = { none: 0, create: 1, startOver: 2 } as const;
+
 function writeWaitingState(writer: ByteWriter, state: WaitingState): void {
   writeText(writer, state.claim);
   writer.u8(state.mayFound ? 1 : 0);
   writeText(writer, state.founding);
-  writer.u8(state.tokensAbove === undefined ? 0 : 1);
+  const request = state.startsOver === true ? requestCodes.startOver : requestCodes.create;
+  writer.u8(state.tokensAbove === undefined ? requestCodes.none : request);
   writer.varint(state.tokensAbove ?? 0);
 }
 
@@ -502,9 +508,11 @@ function readWaitingState(reader: ByteReader): WaitingState {
   const claim = readText(reader);
   const mayFound = reader.u8() === 1;
   const founding = readText(reader);
-  const isRequested = reader.u8() === 1;
+  const request = reader.u8();
   const tokensAbove = reader.varint();
-  return { claim, mayFound, founding, tokensAbove: isRequested ? tokensAbove : undefined };
+  const state = { claim, mayFound, founding, tokensAbove };
+  if (request === requestCodes.startOver) return { ...state, startsOver: true };
+  return request === requestCodes.create ? state : { ...state, tokensAbove: undefined };
 }
 
 function readVersions(reader: ByteReader): VersionRange {

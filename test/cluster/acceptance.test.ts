@@ -152,7 +152,12 @@ test.each([
   ['a copy on each node', [copied, copied], false],
   ['a voter that is ahead', [copied, { ...original, lastIndex: 11 }], true],
 ])('%s decides whether a copy waits', (_, ends, isHeld) => {
-  const leap = { lostToken: tokenOf(9), awaitsAcceptance: true, markOriginal: vi.fn() };
+  const leap = {
+    lostToken: tokenOf(9),
+    hasLostLeases: true,
+    awaitsAcceptance: true,
+    markOriginal: vi.fn(),
+  };
   const { heldAfter, report } = start([], { voters: [1, 2, 3], leap });
   for (const [at, end] of ends.entries()) report(at + 2, end as LogEnd);
   expect(heldAfter(100)).toEqual([isHeld, isHeld]);
@@ -160,7 +165,12 @@ test.each([
 });
 
 test.each([true, false])('a leap is reported until it is committed (copy: %s)', (isCopy) => {
-  const leap = { lostToken: tokenOf(9), awaitsAcceptance: isCopy, markOriginal: vi.fn() };
+  const leap = {
+    lostToken: tokenOf(9),
+    hasLostLeases: true,
+    awaitsAcceptance: isCopy,
+    markOriginal: vi.fn(),
+  };
   const { acceptance, heldAfter, report, commit } = start([], { voters: [1, 2, 3], leap });
   expect(heldAfter(1)).toEqual([isCopy, isCopy]);
   report(2, original as LogEnd);

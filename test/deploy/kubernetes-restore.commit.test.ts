@@ -54,9 +54,10 @@ async function expectRestore(mayManageSecrets: 'yes' | 'no') {
     });
   const refusal = await restore().catch((failure) => failure);
   expect(refusal.stderr.includes('WARNING')).toBe(mayManageSecrets === 'no');
-  expect(refusal.stdout).toMatch(/suggest -w 3600\..*'order:\*' 1h/s);
+  expect(refusal.stderr).toContain('add -y to agree');
   expect(fs.readFileSync(join(pod, 'calls'), 'utf8')).not.toContain('scale');
 
+  expect((await restore('-y')).stdout).toMatch(/restored .*cluster end-recovery.*Starting/s);
   expect((await restore('-w', '01')).stdout).toMatch(/Stopping.* 1s left\nrestored .*Starting/s);
   expect((await runMain(['backup', '--users', join(pod, 'data')])).stdout).toMatch(
     /^user app on .*#5e8848\w+ ~app:\* .*\+@lock\nuser default on nopass .*\n$/,

@@ -69,7 +69,9 @@ test("a single node's copy has stored its leap before it becomes the original", 
   const first = await start(copy);
   expect(first.stored).toBeGreaterThan(2 ** 40);
   expect(first.logged).toEqual([expect.stringContaining('is a copy')]);
-  expect(await start(copy)).toEqual({ leap: undefined, stored: first.stored, logged: [] });
+  // Until the leap is in the log, each start still calls for the recovery period.
+  const leap = { lostToken: first.stored, hasLostLeases: true };
+  expect(await start(copy)).toMatchObject({ leap, stored: first.stored, logged: [] });
 });
 
 test("a cluster node's copy remains one until it is marked", async () => {
@@ -87,7 +89,11 @@ test('a node reports the leap of an abandoned move, and waits for no other node'
   const folder = temporaryFolder();
   await start(folder);
   const { stored } = await start(folder, { isMoving: true });
-  expect((await start(folder)).leap).toMatchObject({ lostToken: stored, awaitsAcceptance: false });
+  expect((await start(folder)).leap).toMatchObject({
+    lostToken: stored,
+    awaitsAcceptance: false,
+    hasLostLeases: false,
+  });
 });
 
 test('a repaired folder leaps at its next start', async () => {

@@ -1,6 +1,7 @@
 import { createHash, randomUUID } from 'node:crypto';
 import { findErrorKind } from '../../base/error-kind.ts';
 import { assert, FencepostError } from '../../base/errors.ts';
+import { importClientName } from '../../base/recovery-text.ts';
 import type { Words } from '../../client/command-keys.ts';
 import { ReplyError } from '../../client/errors.ts';
 import { type ClientOptions, readSettings } from '../../client/options/settings.ts';
@@ -49,7 +50,7 @@ export class Target {
       throw new FencepostError('BAD_OPTION', `${what}: ${advice}`);
     }
     this.database = named ?? database;
-    const settings = readSettings({ ...options, database: this.database }, 'fencepost-import');
+    const settings = readSettings({ ...options, database: this.database }, importClientName);
     this.#nodes = new Nodes(settings.addresses, settings);
     this.#limitMs = settings.timeoutMs ?? replyMsDefault;
     this.#isDryRun = isDryRun;

@@ -10,7 +10,6 @@ import {
 } from '../../client/options/settings.ts';
 import { isMistake } from '../../client/routing/failures.ts';
 import { describeUsers, userDb } from '../../commands/users/users.ts';
-import { findLongestLease } from '../../recovery/longest-lease.ts';
 import { countHiddenValues, countKeys, readBackup, verifyBackup } from '../../recovery/restore.ts';
 import { backUpStopped } from '../../recovery/stopped-node.ts';
 import { diskError, nodeDisk, syncHandle } from '../../store/platform.ts';
@@ -19,7 +18,6 @@ import { chooseNode, closeAfter, type NodeFailure } from '../choose-node.ts';
 import { formatTable, type Output } from '../output.ts';
 import { shellWord } from '../setup/settings.ts';
 import { describeKept, keepOtherBackup } from './keep-backup.ts';
-import { describeSuggestion } from './lease-wait.ts';
 
 /**
  * `fencepost backup FILE`: copies the data of a running server to a file, or to the standard output
@@ -56,8 +54,7 @@ const folderNote =
 export function restoreAdvice(file: string): string {
   return (
     `\nNext, run "fencepost cluster setup --restore ${shellWord(file)}" in the cluster's ` +
-    'folder. Add --wait with the longest TTL of your locks, and the addresses of the surviving ' +
-    'and the new machines.'
+    'folder, with the addresses of the surviving and the new machines.'
   );
 }
 
@@ -155,11 +152,7 @@ function clearestOf(failures: readonly NodeFailure[]): unknown {
 
 /** `fencepost backup --check FILE`: verifies a backup and shows what it contains. */
 export async function checkBackup(file: string, output: Output): Promise<void> {
-  const saved = await readBackup(file);
-  const { clusterId, createdAtMs, partitions } = saved;
-  const longest = findLongestLease(saved);
-  const suggestedWaitSeconds = longest.seconds || null;
-  const suggestion = describeSuggestion(longest);
+  const { clusterId, createdAtMs, partitions } = await readBackup(file);
   const rows = partitions.slice(1).map(({ committed }, at) => {
     const keys = countKeys(committed);
     const values = countHiddenValues(committed);
@@ -173,7 +166,7 @@ export async function checkBackup(file: string, output: Output): Promise<void> {
   );
   const source = `cluster ${clusterId}${time === undefined ? '' : `, ${time}`}`;
   output.print(
-    { cluster: clusterId, time, scripts, partitions: rows, suggestedWaitSeconds, suggestion },
+    { cluster: clusterId, time, scripts, partitions: rows },
     `${source}, ${scripts} scripts\n\n${table.trimEnd()}`,
   );
 }

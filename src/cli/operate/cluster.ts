@@ -71,9 +71,9 @@ async function waitUntilOk(waitMs: number, options: CallOptions): Promise<Answer
 }
 
 /**
- * `fencepost cluster add | promote | remove | replace | transfer`: changes the cluster and waits
- * until the change is complete. The cluster completes a recorded change even if this command is
- * interrupted.
+ * `fencepost cluster add | end-recovery | promote | remove | replace | transfer`: changes the
+ * cluster and waits until the change is complete. The cluster completes a recorded change even if
+ * this command is interrupted.
  *
  * @param args the subcommand of FENCEPOST and its arguments
  * @returns the exit code
@@ -85,6 +85,12 @@ export async function changeCluster(
   const answer = await sendCommand(['FENCEPOST', ...args], options);
   if (!answer.ok) return answer.exitCode;
   const [action, id = ''] = args;
+  if (action === 'end-recovery') {
+    const outcome =
+      answer.reply === 0 ? 'no recovery period was running' : 'ended the recovery period';
+    options.output.write(`${outcome}; the server grants all locks\n`);
+    return exitCodes.done;
+  }
   if (action === 'replace') {
     options.output.write(`node ${id} is copying the data of the other nodes; waiting for "ok"\n`);
     // The states on the way would advise a replacement again, or the recovery of a lost majority.
@@ -240,9 +246,14 @@ function warningLines(status: ClusterStatus): string {
   const { differingSettings, clockWarning, tokenWarning, usersWarning, leadersWarning } = status;
   const lines = [
     ...differingSettings.map(({ name, values }) => `${name} differs: ${values}`),
-    ...[status.overloadWarning, clockWarning, tokenWarning, usersWarning, leadersWarning].filter(
-      (text) => text !== undefined,
-    ),
+    ...[
+      status.recoveryWarning,
+      status.overloadWarning,
+      clockWarning,
+      tokenWarning,
+      usersWarning,
+      leadersWarning,
+    ].filter((text) => text !== undefined),
   ].map((text) => `warning: ${text}\n`);
   return lines.length === 0 ? '' : `\n${lines.join('')}`;
 }

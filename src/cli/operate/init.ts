@@ -1,6 +1,7 @@
 import fs from 'node:fs';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { FencepostError, messageOf } from '../../base/errors.ts';
+import { recoveryNotice } from '../../base/recovery-text.ts';
 import { exitCodes } from '../exit-codes.ts';
 import { type CallOptions, type ServerAddress, sendCommand } from '../send-command.ts';
 import { configFile } from '../setup/settings.ts';
@@ -46,6 +47,7 @@ export async function initCluster(
     });
     if (answer.ok) {
       options.output.write(hasWaited ? 'the cluster is ready\n' : 'the cluster already exists\n');
+      if (hasWaited && startOver) options.output.write(`${recoveryNotice}\n`);
       await recordInFolder(options);
       return exitCodes.done;
     }

@@ -1,29 +1,9 @@
 import { setTimeout as sleep } from 'node:timers/promises';
-import { quoted } from '../../client/errors.ts';
-import type { LongestLease } from '../../recovery/longest-lease.ts';
 
 /*
- * A backup lacks the leases that were granted or extended after it, so a restore first waits until
- * those have expired. Only the operator knows their TTLs. The backup's own leases give a
- * suggestion.
+ * A backup lacks the leases that were granted or extended after it. With `--wait`, a restore first
+ * waits until those have expired, and the server then needs no recovery period.
  */
-
-export function describeSuggestion({ seconds, patterns, jobs }: LongestLease): string {
-  const leases = patterns.map(([pattern, ttl]) => `${quoted(pattern)} ${formatSeconds(ttl)}`);
-  const wait =
-    seconds === 0
-      ? 'the backup has no lease with a TTL that could suggest a time'
-      : `the backup's longest lease, ${quoted(patterns[0]?.[0] ?? '')}, suggests at least ` +
-        `--wait ${formatSeconds(seconds)}. To wait less, first stop the programs whose leases ` +
-        `are longer than your wait. The longest are ${listOf(leases)}`;
-  if (jobs.length === 0) return wait;
-  return `${wait}. Minimum holds don't count, so jobs may repeat: ${listOf(jobs.map(quoted))}`;
-}
-
-function listOf(items: readonly string[], countMax = 10): string {
-  const rest = items.length > countMax ? `, and ${items.length - countMax} more` : '';
-  return items.slice(0, countMax).join(', ') + rest;
-}
 
 /** Formats a duration without rounding it, as in `1h30m`. */
 export function formatSeconds(seconds: number): string {

@@ -2,11 +2,13 @@ import fs from 'node:fs';
 import readline from 'node:readline';
 import type { Readable, Writable } from 'node:stream';
 import { FencepostError, restartAdvice } from '../../base/errors.ts';
+import { recoveryNotice } from '../../base/recovery-text.ts';
 import { markRepaired } from '../../recovery/folder-mark.ts';
 import { writtenAtMs } from '../../recovery/fork.ts';
 import { tokenAfterFork } from '../../recovery/restored-tokens.ts';
+import { allowStartOver } from '../../recovery/start-over.ts';
 import { createIdentity, type Leap } from '../../store/identity.ts';
-import { nodeDisk } from '../../store/platform.ts';
+import { diskError, nodeDisk } from '../../store/platform.ts';
 import { folders } from '../../store/recover.ts';
 import { cutLog, type PartitionLoss, planRepair, type RepairPlan } from '../../store/repair.ts';
 import { State } from '../../store/state.ts';
@@ -20,6 +22,8 @@ export interface RepairOptions {
   readonly yes?: boolean;
   /** The folder is a restored backup, so tokens may have been granted that it doesn't contain. */
   readonly restored?: boolean;
+  /** The folder has no data, and a single server may start on it although its machine had some. */
+  readonly startOver?: boolean;
 }
 
 const confirmationWord = 'cut';
@@ -38,7 +42,9 @@ export async function repair(options: RepairOptions): Promise<number> {
   const say = (line: string): void => {
     options.output.write(`${line}\n`);
   };
-  if (!fs.existsSync(folders.identity(folder)) && !fs.existsSync(folders.log(folder))) {
+  const hasData = fs.existsSync(folders.identity(folder)) || fs.existsSync(folders.log(folder));
+  if (options.startOver === true) return startOver(folder, hasData, say);
+  if (!hasData) {
     const problem = `${folder} is not a data folder: it has neither an identity file nor a log`;
     throw new FencepostError('DATA_FOLDER_UNUSABLE', problem);
   }
@@ -55,6 +61,21 @@ export async function repair(options: RepairOptions): Promise<number> {
     say(restoreAdvice);
     return 1;
   }
+}
+
+function startOver(folder: string, hasData: boolean, say: (line: string) => void): number {
+  if (hasData) {
+    const advice = 'to give up that data, move the folder aside first';
+    throw new FencepostError('DATA_FOLDER_UNUSABLE', `${folder} still has data: ${advice}`);
+  }
+  try {
+    allowStartOver({ disk: nodeDisk, folder });
+  } catch (failure) {
+    throw diskError(failure, `writing to ${folder}`);
+  }
+  say(`Done. At its next start, a single server creates new data in ${folder}.`);
+  say(recoveryNotice);
+  return 0;
 }
 
 const restoreAdvice =
@@ -98,6 +119,7 @@ async function repairLocked(
   for (const damage of damages) say(`Still damaged: ${damage.message}`);
   if (damages.length > 0) return 1;
   say(`Done. The removed part of the log is in ${cutFolder}. ${leapSentence(leap)}`);
+  say(recoveryNotice);
   return 0;
 }
 
@@ -117,6 +139,7 @@ function skipAhead(plan: RepairPlan, say: (line: string) => void): number {
   const leap = beginLeap(plan);
   createIdentity(nodeDisk, folders.identity(folder), { ...identity.record, ...leap });
   say(`Done. ${leapSentence(leap)}`);
+  say(recoveryNotice);
   say('KFENCE accepts old tokens that it had only begun to reject after the copy was made.');
   say("To avoid that, use 'fencepost restore FOLDER' instead.");
   return 0;
@@ -185,7 +208,7 @@ async function confirm(options: RepairOptions, say: (line: string) => void): Pro
     say('Nothing was changed: confirmation requires a terminal. Use --yes to skip it.');
     return false;
   }
-  say('Locks granted in the lost entries can be granted again while their owners still hold them.');
+  say('The holders of the locks that were granted in the lost entries will lose their locks.');
   const lines = readline.createInterface({ input: options.input, output: options.output });
   try {
     const answer = await new Promise<string>((resolve) => {

@@ -1,5 +1,6 @@
 import fs from 'node:fs';
 import { FencepostError } from '../../base/errors.ts';
+import { recoveryNotice } from '../../base/recovery-text.ts';
 import { clusterSettings } from '../../config/config.ts';
 import { checkRestore, readBackup, restore } from '../../recovery/restore.ts';
 import { createUsers } from '../../server/users.ts';
@@ -33,6 +34,7 @@ export async function restoreBackup(
     partitionCount: config.number('partitions'),
     tokensAbove: config.number('tokens-above'),
     tokensFollowClock: config.text('tokens-above') !== '0',
+    hasWaited: waitMs !== undefined,
     peers,
     nodeId: nodeId || 1,
     // Only the flag counts, because a file in the configuration may be older than the backup.
@@ -45,9 +47,7 @@ export async function restoreBackup(
   await countDown(waitMs ?? 0, print);
   const tokensAbove = await restore(saved, options);
   print(`restored ${source} to ${folder}; new tokens start above ${tokensAbove}`);
-  if (waitMs !== undefined) return;
-  print('Locks that were acquired or extended after the backup are missing or expire too early.');
-  print('Wait until they would have expired before you start the server.');
+  if (waitMs === undefined) print(recoveryNotice);
 }
 
 /** @throws FencepostError `BAD_OPTION` */

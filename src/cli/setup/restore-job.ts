@@ -1,13 +1,13 @@
 import { randomUUID } from 'node:crypto';
 import fs from 'node:fs';
 import { resolve } from 'node:path';
+import { recoveryNotice } from '../../base/recovery-text.ts';
 import { describeUsers } from '../../commands/users/users.ts';
 import type { Config } from '../../config/config.ts';
-import { findLongestLease } from '../../recovery/longest-lease.ts';
 import { type Backup, countKeys, readBackup } from '../../recovery/restore.ts';
 import { ownSettings } from '../connection-options.ts';
 import { writeError } from '../exit-codes.ts';
-import { describeSuggestion, formatSeconds } from '../operate/lease-wait.ts';
+import { formatSeconds } from '../operate/lease-wait.ts';
 import { packageFolder } from './archives.ts';
 import { userChanges } from './differences.ts';
 import { type Draft, refusal } from './draft.ts';
@@ -32,13 +32,14 @@ export const restoreCommand = `sh ${jobFolder}/restore.sh`;
 export interface RestoreJob {
   readonly backup: Buffer;
   readonly origin: Plan['backup'];
+  /** Empty if the restored cluster waits for the old holders itself. */
   readonly wait: string;
   readonly tokensAbove: string;
   /** Describes the backup and the wait. */
   readonly report: readonly string[];
 }
 
-/** @throws FencepostError if the backup is unusable, or the time to wait is missing */
+/** @throws FencepostError if the backup is unusable */
 export async function findRestoreJob(
   draft: Draft,
   { restore, wait, tokensAbove }: SetupFlags,
@@ -57,15 +58,7 @@ export async function findRestoreJob(
     );
   }
   const saved = await readBackup(file);
-  const longest = findLongestLease(saved);
-  if (wait === undefined) {
-    const reason = 'workers may still hold locks that the backup lacks';
-    throw refusal(
-      `${reason}, so add --wait with the longest TTL that your programs use; ` +
-        `${describeSuggestion(longest)}`,
-    );
-  }
-  const seconds = Math.ceil(wait / 1000);
+  const waitText = wait === undefined ? '' : formatSeconds(Math.ceil(wait / 1000));
   const keyCount = saved.partitions
     .slice(1)
     .reduce((sum, { committed }) => sum + countKeys(committed), 0);
@@ -74,18 +67,19 @@ export async function findRestoreJob(
   const report = [
     text,
     'The restore stops all nodes, and discards every later change, even if the cluster is healthy.',
-    `It waits ${formatSeconds(seconds)} for the locks that the backup lacks. ` +
-      "The backup's own locks then continue with their remaining time, and new tokens.",
+    "The backup's own locks continue with their remaining time, and new tokens.",
+    waitText === ''
+      ? recoveryNotice
+      : `The restore waits ${waitText} for the locks that the backup lacks.`,
     ...(draft.has(`${jobFolder}/restored`)
       ? ['Warning: the previous restore has already succeeded; this is another one.']
       : []),
-    ...(seconds < (longest?.seconds ?? 0) ? [`Warning: ${describeSuggestion(longest)}.`] : []),
     ...describeUserChanges(draft, saved, config),
   ];
   return {
     backup: fs.readFileSync(file),
     origin: { cluster: saved.clusterId, description: text },
-    wait: formatSeconds(seconds),
+    wait: waitText,
     tokensAbove: floor ?? '',
     report,
   };
@@ -143,7 +137,8 @@ export async function writeRestoreJob(
     const aclfile = shellWord(findName(config.text('aclfile')) ?? config.text('aclfile'));
     draft.edit(
       `${folder}/node.env`,
-      (text) => `${text}wait=${wait}\naclfile=${aclfile}\ntokens_above=${tokensAbove}\n`,
+      (text) =>
+        `${text}is_first=true\nwait=${wait}\naclfile=${aclfile}\ntokens_above=${tokensAbove}\n`,
     );
   }
   const nodes = members.map(({ id, host }) => `${id}=${host}`).join(' ');

@@ -41,7 +41,7 @@ export function addSetup(cluster: Command, exit: (code: number) => void): void {
     )
     .option(
       '--wait <duration>',
-      'with --restore, the longest TTL that your programs use',
+      'with --restore, wait this long for the old leases, instead of a recovery period',
       parseDuration,
     )
     .option('--tokens-above <token>', 'with --restore, start the tokens above this number')

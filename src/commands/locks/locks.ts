@@ -128,6 +128,7 @@ const klock: Command = {
       const bytes = collectionOf(lease).textBytes + owner.length;
       if (bytes > limits.collectionBytesMax) return OWNERS_TOO_LONG;
     }
+    keyspace.noteLocked(expiresAtMs);
     if (mode === 'exclusive') return integer(keyspace.lock(db, key, owner, expiresAtMs).token);
     return integer(keyspace.join(db, key, owner, expiresAtMs, mode));
   },
@@ -153,6 +154,7 @@ interface Renewal {
  */
 function renew({ keyspace }: KeyContext, lease: Lease, renewal: Renewal): Token {
   const { owner, hold, expiresAtMs } = renewal;
+  keyspace.noteLocked(expiresAtMs);
   const isLater = hold.expiresAtMs !== NEVER && expiresAtMs > hold.expiresAtMs;
   return keyspace.extend(lease, owner, isLater ? expiresAtMs : hold.expiresAtMs);
 }
@@ -462,6 +464,7 @@ const kmlock: Command = {
       }
       if (modeOf(lease) !== 'exclusive') return OTHER_MODE;
     }
+    keyspace.noteLocked(expiresAtMs);
     const tokens = keys.map((key) => {
       const lease = keyspace.find(db, key);
       if (lease === undefined) return keyspace.lock(db, key, owner, expiresAtMs).token;

@@ -1,0 +1,31 @@
+import { formatDuration } from './duration-text.ts';
+
+/* The words in which replies, the log and the command line describe a recovery period. */
+
+export const endRecoveryAdvice =
+  'if no holder from before the recovery is left, run "fencepost cluster end-recovery"';
+
+/** Is printed by the commands after which a period begins. */
+export const recoveryNotice =
+  'The server will refuse each new lock until its time to live has passed since the start, ' +
+  `because a worker may still hold it; ${endRecoveryAdvice}.`;
+
+export function recoveryWarning(elapsedMs: number): string {
+  return (
+    'the data may be older than some leases, so the server refuses a new lock whose time to live ' +
+    `is longer than the time since the recovery, now ${formatDuration(elapsedMs)}; ` +
+    endRecoveryAdvice
+  );
+}
+
+/** `error-kind.ts` recognizes this reply by its first words. */
+export function recoveryRefusalText(leftMs: number): string {
+  const seconds = Math.max(1, Math.ceil(leftMs / 1_000));
+  return (
+    'TRYAGAIN the server has recovered from data that may be old, so this lock may still be ' +
+    `held for ${seconds} s; ${endRecoveryAdvice}`
+  );
+}
+
+/** The client name of `fencepost import`, which copies leases that their holders already have. */
+export const importClientName = 'fencepost-import';
