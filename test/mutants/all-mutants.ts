@@ -16,6 +16,7 @@ import { loginMutants } from './login-mutants.ts';
 import { membershipMutants } from './membership-mutants.ts';
 import type { Mutant } from './mutant.ts';
 import { nodeMutants } from './node-mutants.ts';
+import { recoveryMutants } from './recovery-mutants.ts';
 import { rollbackMutants } from './rollback-mutants.ts';
 import { successionMutants } from './succession-mutants.ts';
 import { tokenMutants } from './token-mutants.ts';
@@ -40,6 +41,7 @@ export const mutants: readonly Mutant[] = [
   ...healthMutants,
   ...divergenceMutants,
   ...successionMutants,
+  ...recoveryMutants,
   ...doctorMutants,
   ...containmentMutants,
 ];

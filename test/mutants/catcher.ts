@@ -13,6 +13,7 @@ export function openCatcher(options: CatcherOptions): Promise<RunSeed> {
   if (options.catcher === 'failing-writes') return openFailingWrites();
   if (options.catcher === 'divergence') return openDivergence();
   if (options.catcher === 'succession') return openSuccession();
+  if (options.catcher === 'recovery') return openRecovery();
   if (options.catcher === 'story' && options.story) return openStory(options.story);
   if (options.catcher === 'comparison') return openComparison(options);
   return options.catcher === 'core' ? openCore() : openSimulator(options);
@@ -59,6 +60,11 @@ async function openRouting(): Promise<RunSeed> {
 async function openDivergence(): Promise<RunSeed> {
   const { runDivergence } = await import('../sim/scenarios/divergence.ts');
   return catcherOf(runDivergence);
+}
+
+async function openRecovery(): Promise<RunSeed> {
+  const { runRecovery } = await import('../sim/scenarios/recovery.ts');
+  return catcherOf(runRecovery);
 }
 
 async function openSuccession(): Promise<RunSeed> {

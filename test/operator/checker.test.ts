@@ -4,7 +4,7 @@ import { type Actions, checkGrants, type Grant, type Loss, type WrongClock } fro
 import { lossesIn, type Origin } from './model.ts';
 
 const grant = (key: string, token: number, sentMs: number): Grant => {
-  return { key, token, node: 'a1', sentMs, doneMs: sentMs + 5 };
+  return { key, ttlMs: 1_000, token, node: 'a1', sentMs, doneMs: sentMs + 5 };
 };
 
 const startWallMs = Date.UTC(2027, 0, 1);
@@ -36,6 +36,12 @@ test('history that was given up excuses a second holder, but no token', () => {
   const grants = [grant('a', 9, 20), grant('a', 2, 40)];
   expect(kindsOf(grants, { kind: 'given up', fromMs: 10, untilMs: 30 })).toEqual(['token']);
   expect(kindsOf(grants, { kind: 'unnoticeable', fromMs: 10, untilMs: 30 })).toEqual([]);
+});
+
+test('a recovery excuses no second holder until the first lease has expired', () => {
+  const loss: Loss = { kind: 'recovered', fromMs: 10, untilMs: 30 };
+  expect(kindsOf([grant('a', 1, 20), grant('a', 2, 900)], loss)).toEqual(['two holders']);
+  expect(kindsOf([grant('a', 1, 20), grant('a', 2, 1_020)], loss)).toEqual([]);
 });
 
 test('a loss excuses only the grants that it contains, and only after it', () => {

@@ -1,8 +1,9 @@
 import { documentedFloorAt, shortTokenMax } from '../harness/token-floor.ts';
 
-/** A lock that a client got. No lock is ever released or expires, so its holder keeps it. */
+/** A lock that a client got. No lock is ever released, so its holder keeps it for `ttlMs`. */
 export interface Grant {
   readonly key: string;
+  readonly ttlMs: number;
   readonly token: number;
   readonly node: string;
   readonly sentMs: number;
@@ -11,7 +12,7 @@ export interface Grant {
 
 /** A documented case in which the nodes forget the grants from `fromMs` to `untilMs`. */
 export interface Loss {
-  readonly kind: 'given up' | 'unnoticeable' | 'early vote' | 'two copies';
+  readonly kind: 'recovered' | 'given up' | 'unnoticeable' | 'early vote' | 'two copies';
   readonly fromMs: number;
   readonly untilMs: number;
 }
@@ -91,7 +92,8 @@ interface Pair {
 
 /**
  * A loss explains a conflict only if it contains the first grant, and precedes the second one. It
- * always excuses a second holder. It excuses a token only if nothing promises a larger one.
+ * excuses a second holder unless the server has to wait for the first, and a token only if nothing
+ * promises a larger one.
  *
  * @param actions with the losses that contain the first grant
  */
@@ -101,8 +103,9 @@ function findExcuse(conflict: Conflict, pair: Pair, actions: Actions): Excuse | 
     return 'two copies';
   }
   const kinds = actions.losses.filter((it) => second.doneMs >= it.untilMs).map((it) => it.kind);
-  if (conflict === 'two holders' || kinds.length === 0) return kinds[0];
-  const unnoticed = actions.hasClockTokens ? undefined : kinds.find((it) => it !== 'given up');
+  const unawaited = kinds.filter((it) => it !== 'recovered');
+  if (conflict === 'two holders' || kinds.length === 0) return unawaited[0];
+  const unnoticed = actions.hasClockTokens ? undefined : unawaited.find((it) => it !== 'given up');
   if (unnoticed !== undefined) return unnoticed;
   if (mayClockHaveGoneBack(pair, actions)) return 'wrong clock';
   const mayBeAhead = actions.hasClockTokens && followsWrongLeap(pair.first, actions);
@@ -142,8 +145,9 @@ function contains({ fromMs, untilMs }: Loss | WrongClock, grant: Grant): boolean
 
 function conflictsOf(first: Grant, second: Grant): readonly Conflict[] {
   const isSmaller = second.token < first.token && second.sentMs > first.doneMs;
+  const overlaps = first.key === second.key && second.doneMs < first.sentMs + first.ttlMs;
   return [
-    ...(first.key === second.key ? (['two holders'] as const) : []),
+    ...(overlaps ? (['two holders'] as const) : []),
     ...(isSmaller || second.token === first.token ? (['token'] as const) : []),
   ];
 }

@@ -3,8 +3,8 @@ import { elapse } from '../harness/elapse.ts';
 import type { Grant } from './checker.ts';
 import type { Machine, World } from './machines.ts';
 
-/** Longer than any run. */
-const ttlMs = 600_000;
+/** The first is longer than any run. A recovery period soon grants the others again. */
+const ttlsMs = [600_000, 6_000, 200];
 const replyMsMax = 1_000;
 const pauseMs = 100;
 
@@ -32,18 +32,21 @@ export class Clients {
       if (machine.process === undefined) continue;
       // A recent grant is the most likely to be lost. The stride also visits the old ones.
       const { grants } = this;
-      const held = [grants.at(-1), grants[(round * 7_919) % grants.length]];
-      const keys = [`lock-${machine.name}-${round}`, ...held.flatMap((it) => it?.key ?? [])];
-      await Promise.all(keys.map((key) => this.#acquire(machine, key)));
+      const { nowMs } = this.#world;
+      const live = grants.filter(({ sentMs, ttlMs }) => sentMs + ttlMs > nowMs + replyMsMax);
+      const held = [live.at(-1), live[(round * 7_919) % live.length]].flatMap((it) => it ?? []);
+      const ttlMs = ttlsMs[round % ttlsMs.length] ?? 0;
+      const locks = [{ key: `lock-${machine.name}-${round}`, ttlMs }, ...held];
+      await Promise.all(locks.map((lock) => this.#acquire(machine, lock)));
     }
   }
 
-  async #acquire(machine: Machine, key: string): Promise<void> {
+  async #acquire(machine: Machine, { key, ttlMs }: Pick<Grant, 'key' | 'ttlMs'>): Promise<void> {
     this.#requestCount += 1;
     const sentMs = this.#world.nowMs;
     const request = ['KLOCK', key, `owner-${this.#requestCount}`, `${ttlMs}`];
     const token = await askOnce(machine, request, replyMsMax);
     if (typeof token !== 'number') return;
-    this.grants.push({ key, token, node: machine.name, sentMs, doneMs: this.#world.nowMs });
+    this.grants.push({ key, ttlMs, token, node: machine.name, sentMs, doneMs: this.#world.nowMs });
   }
 }

@@ -1,11 +1,13 @@
 import type { Loss } from './checker.ts';
 
 /*
- * The documented cases in which a lock may get a second holder. They follow from the operator's
- * actions alone, never from what the nodes report.
+ * The documented cases in which the nodes forget grants. They follow from the operator's actions
+ * alone, never from what the nodes report. All but the first may give a lock a second holder.
  *
- *   given up       A majority of the nodes has restored data, old copies or none. Locks granted
- *                  after the copy are forgotten, but tokens must still grow.
+ *   recovered      The cluster was restored or started over, or a majority of the nodes knows that
+ *                  it has copied or repaired folders. The nodes must wait for the old holders.
+ *   given up       A majority of the nodes has old copies or none, but too few of them know that.
+ *                  Locks granted after the copy are forgotten, but tokens must still grow.
  *   unnoticeable   The same, but no node of that majority can know: each is empty, was rolled back
  *                  in place by a volume snapshot, or still has the folder of a replaced cluster.
  *                  Tokens may repeat.
@@ -25,6 +27,8 @@ export type Origin =
   | {
       /** `noticeable`: restored, repaired, copied with `cp`, or at new addresses. */
       readonly kind: 'noticeable' | 'snapshot' | 'left behind';
+      /** What the folder itself shows. A snapshot at new addresses shows nothing. */
+      readonly evidence?: 'restore' | 'copy' | undefined;
       readonly clusterId: string;
       /** The folder contains all earlier grants. */
       readonly completeUntilMs: number;
@@ -57,12 +61,20 @@ export function lossesIn(situation: Situation): readonly (Loss & { clusterId: st
     const unaware = allies.filter((kind) => kind !== 'noticeable');
     const isMajority = ({ length }: readonly unknown[]): boolean => 2 * length > members.length;
     const losses: Loss[] = [];
-    if (isMajority(allies)) losses.push({ kind: 'given up', fromMs, untilMs });
+    const old = members.flatMap((member) => {
+      const other = origins.get(member);
+      return other?.kind !== 'empty' && other?.clusterId === clusterId ? [other.evidence] : [];
+    });
+    const areCopies = isMajority(old) && !old.includes(undefined);
+    const kind = origin.evidence === 'restore' || areCopies ? 'recovered' : 'given up';
+    if (isMajority(allies)) losses.push({ kind, fromMs, untilMs });
     if (origin.kind === 'snapshot' && isMajority(unaware)) {
       losses.push({ kind: 'unnoticeable', fromMs, untilMs });
     }
     const isOtherStopped = members.some((other) => other !== id && stopped.has(other));
-    if (!isMajority(allies) && clusterId === situation.clusterId && isOtherStopped) {
+    // One copy and a current node can elect a leader before the other copy has started.
+    const mayVoteEarly = !isMajority(allies) || (areCopies && allies.length < members.length);
+    if (mayVoteEarly && clusterId === situation.clusterId && isOtherStopped) {
       losses.push({ kind: 'early vote', fromMs: healthyAtMs, untilMs });
     }
     return losses.map((loss) => ({ ...loss, clusterId }));

@@ -27,13 +27,21 @@ export const mutants: Readonly<Record<string, Mutant>> = {
     edits: [{ file: fork, from: 'if (isMoving || isCopy)', to: 'if (isMoving)' }],
     opening: 'copies in place',
   },
+  'no-period-after-copy': {
+    edits: [{ file: fork, from: 'isCopy || awaitsPeriod', to: 'false' }],
+    opening: 'copies in place',
+  },
+  'no-period-after-restore': {
+    edits: [{ file: 'src/recovery/restore.ts', from: 'if (!hasWaited)', to: 'if (false)' }],
+    opening: 'lone restore',
+  },
   'exit-1': { edits: [{ file: 'src/cli/exit-codes.ts', from: '"NOT_ACCEPTED"', to: '""' }] },
   'leap-not-stored': {
     edits: [
       {
         file: store,
-        from: 'raiseLostToken(token) {',
-        to: 'raiseLostToken(token) { this.stored ??= { lostToken: this.#identity.lostToken };',
+        from: 'hasLostLeases = false) {',
+        to: 'hasLostLeases = false) { this.stored ??= { lostToken: this.#identity.lostToken };',
       },
       { file: store, from: '...identity,\n\t\t\tfirst', to: '...identity, ...this.stored, first' },
     ],

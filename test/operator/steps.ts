@@ -89,12 +89,15 @@ export class Operator {
     await elapse(workMs);
   }
 
-  async #createCluster(): Promise<void> {
+  async #createCluster(startsOver = false): Promise<void> {
     const world = this.#world;
     const first = world.machine(Math.min(...world.members));
+    const isSingle = world.members.length === 1;
+    if (startsOver && isSingle) await world.run('repair', '--start-over', '--data', first.folder);
     world.start();
     await world.untilStarted();
-    if (world.members.length > 1) await askOnce(first, ['FENCEPOST', 'INIT'], 20_000);
+    const init = ['FENCEPOST', 'INIT', ...(startsOver ? ['START-OVER'] : [])];
+    if (!isSingle) await askOnce(first, init, 20_000);
   }
 
   async #open(opening: Opening): Promise<void> {
@@ -269,7 +272,13 @@ export class Operator {
       world.faults.add('restore');
       machine.fork = 'restore';
       const clusterId = findClusterId(machine.folder) ?? '';
-      machine.origin = { kind: 'noticeable', clusterId, completeUntilMs, members };
+      machine.origin = {
+        kind: 'noticeable',
+        evidence: 'restore',
+        clusterId,
+        completeUntilMs,
+        members,
+      };
       if (this.#random.oneIn(2)) this.#takeCopies([machine]);
     } else if (members.length === 1) throw new Error(`${path} can't be restored`);
     world.start();
@@ -293,7 +302,10 @@ export class Operator {
       const isRepaired = await world.run('repair', '--restored', '--data', machine.folder);
       if (!isRepaired) continue;
       world.faults.add('repair');
-      Object.assign(machine, { origin: { ...copy, kind: 'noticeable' }, fork: 'repair' });
+      Object.assign(machine, {
+        origin: { ...copy, kind: 'noticeable', evidence: 'copy' },
+        fork: 'repair',
+      });
     }
     const areAllSnapshots = world.nodes.every(({ origin }) => origin?.kind === 'snapshot');
     if (method === 'snapshot' && areAllSnapshots) world.faults.add('snapshots of all nodes');
@@ -334,7 +346,9 @@ export class Operator {
     const isInPlace = copy.site === world.site || copy.members.length === 1;
     const kind = looksOriginal && isInPlace ? 'snapshot' : 'noticeable';
     const fork = method === 'snapshot' && isInPlace ? undefined : 'copy';
-    Object.assign(machine, { origin: { ...copy, kind }, fork, markedAtMs: undefined });
+    const hasMark = !looksOriginal && fs.existsSync(join(machine.folder, 'original'));
+    const evidence = hasMark ? 'copy' : undefined;
+    Object.assign(machine, { origin: { ...copy, kind, evidence }, fork, markedAtMs: undefined });
   }
 
   #restoreChangedFiles(copy: Copy, machine: Machine, method: (typeof syncMethods)[number]): void {
@@ -405,13 +419,15 @@ export class Operator {
     world.start();
   }
 
-  /** Empties all folders, and creates a new cluster. */
+  /** Empties all folders, and creates a new cluster, with or without `--start-over`. */
   async #startOver(): Promise<void> {
     const world = this.#world;
     world.note('STEP empty all folders, and start over');
     await world.empty(world.machines);
-    world.losses.push({ kind: 'unnoticeable', fromMs: 0, untilMs: world.nowMs });
-    await this.#createCluster();
+    const saysSo = this.#random.oneIn(2);
+    const kind = saysSo ? 'recovered' : 'unnoticeable';
+    world.losses.push({ kind, fromMs: 0, untilMs: world.nowMs });
+    await this.#createCluster(saysSo);
     await this.#workOn(world.nodes, 'start over');
   }
 

@@ -228,7 +228,7 @@ export const clientInvariants = [
   'the doctor blames a holder that has outlived its lease',
 ] as const;
 
-/** No search tests these. The scripts in `divergence.ts` and `succession.ts` lead to each one. */
+/** No search tests these. The scripts in `scenarios` lead to each one. */
 type ScenarioInvariant =
   | 'a majority has a leader'
   | `a different ${string} is reported`
@@ -243,6 +243,11 @@ type ScenarioInvariant =
   | 'a replaced node is healthy'
   | 'a needed voter keeps its log'
   | 'no lock is left behind'
+  | 'no lock is granted while an old holder may have it'
+  | 'a lock is back once its time to live has passed'
+  | 'a recovery period refuses with TRYAGAIN'
+  | 'a copied minority begins no recovery period'
+  | 'a copy is accepted'
   | 'a replaced cluster stays dead'
   | 'a drill never stops production'
   | 'every node dials a new member';

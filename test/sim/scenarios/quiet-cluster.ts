@@ -15,6 +15,9 @@ type QuietOptions = Pick<
 > & {
   readonly seed: number;
   readonly knobs?: Partial<Knobs>;
+  readonly hasClockTokens?: boolean;
+  /** Called before the nodes start. */
+  readonly prepare?: (cluster: QuietCluster) => void;
 };
 
 /** A simulated cluster with all checkers, whose only requests and faults come from a scenario. */
@@ -24,10 +27,11 @@ export class QuietCluster {
   /** A key of partition 1, which stays there with any suffix. */
   readonly key: string;
 
-  static async start(options: QuietOptions): Promise<QuietCluster> {
+  static async start({ prepare, ...options }: QuietOptions): Promise<QuietCluster> {
     forgetTransports();
     replaceTransport();
     const cluster = new QuietCluster(options);
+    prepare?.(cluster);
     cluster.world.start();
     await cluster.wait(10_000);
     return cluster;

@@ -3,6 +3,7 @@ import { timing } from '../../../src/base/timing.ts';
 import type { Entrance } from '../../../src/cluster/bootstrap.ts';
 import type { PartitionListener } from '../../../src/partition/partition.ts';
 import { tokenFloorAt } from '../../../src/recovery/clock-tokens.ts';
+import { leapIfForked, passLeap } from '../../../src/recovery/fork.ts';
 import {
   isDamage,
   type Machine,
@@ -17,12 +18,20 @@ import { longMs } from '../real-client/jobs.ts';
 import type { OpenedData } from './sim-process.ts';
 import { hostOf } from './sim-transport.ts';
 
+/** Stands in for the folder's mark, which needs real files, and for the operator's request. */
+export interface SimFolder {
+  isCopy: boolean;
+  startsOver: boolean;
+  readonly onLeap: (partition: number, token: number) => void;
+}
+
 interface SimOpenOptions extends Pick<OpenOptions, 'log'> {
   readonly nodeId: number;
   readonly profile: Profile;
   /** The addresses of the cluster's founders, by node id. */
   readonly founders: ReadonlyMap<number, string>;
   readonly machine: Machine;
+  readonly folder: SimFolder | undefined;
   readonly wallMs: () => number;
   readonly listener: PartitionListener;
   readonly onFailure: (failure: FencepostError) => void;
@@ -40,6 +49,7 @@ export async function openSimData(sim: SimOpenOptions): Promise<OpenedData> {
   const options = flagsOf(sim, isNew);
   const enter = async (entrance: Entrance<OpenData>): Promise<OpenedData> => {
     if (!isNew) sim.onDamage();
+    if (sim.folder?.startsOver === true) entrance.waiting.startOver();
     entrance.waiting.requestCluster(0);
     return await load(await entrance.enter(), sim);
   };
@@ -70,10 +80,8 @@ function flagsOf(
   return { dataFolder, partitionCount, fsyncMode, machine, log, ...(nodeCount > 1 && { cluster }) };
 }
 
-async function load(
-  data: OpenData,
-  { profile, machine, listener, wallMs }: SimOpenOptions,
-): Promise<OpenedData> {
+async function load(data: OpenData, sim: SimOpenOptions): Promise<OpenedData> {
+  const { profile, machine, listener, wallMs } = sim;
   const options = {
     partitionCount: data.partitionCount,
     leaseGuardPercent: profile.leaseGuardPercent,
@@ -86,9 +94,31 @@ async function load(
     listener,
   };
   try {
-    return { ...data, partitions: await recoverPartitions(data.store, options, data.founders) };
+    const leap = sim.folder && (await leapIfCopied(data, sim, sim.folder));
+    const partitions = await recoverPartitions(data.store, options, data.founders);
+    if (leap === undefined) return { ...data, partitions };
+    passLeap(leap, partitions, data.store);
+    for (const { id } of partitions) sim.folder?.onLeap(id, leap.lostToken);
+    return { ...data, cluster: data.cluster && { ...data.cluster, leap }, partitions };
   } catch (failure) {
     await data.store.close();
     throw failure;
   }
+}
+
+function leapIfCopied({ store }: OpenData, sim: SimOpenOptions, folder: SimFolder) {
+  const mark = {
+    origin: async () => (folder.isCopy ? ('copy' as const) : ('original' as const)),
+    markOriginal: async () => {
+      folder.isCopy = false;
+    },
+  };
+  return leapIfForked(store, {
+    folder: dataFolder,
+    mark,
+    isMoving: false,
+    tokensFollowClock: sim.profile.hasClockTokens,
+    wallMs: () => Math.floor(sim.wallMs()),
+    log: sim.log,
+  });
 }

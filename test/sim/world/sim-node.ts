@@ -6,7 +6,7 @@ import type { Store } from '../../../src/store/store.ts';
 import type { RaftPacket } from '../../../src/transport/packet.ts';
 import { Prng } from '../../harness/prng.ts';
 import type { Profile } from '../profile.ts';
-import { dataFolder, openSimData } from './data-opening.ts';
+import { dataFolder, openSimData, type SimFolder } from './data-opening.ts';
 import type { Network } from './network.ts';
 import type { RecoveredLog } from './replica-log.ts';
 import { RollbackChecker } from './rollback.ts';
@@ -76,6 +76,8 @@ export class SimNode {
   #serving = false;
   #checkpointCount = 0;
   transport: SimTransport | undefined;
+  /** Set by a scenario in which the node may start with old data. */
+  folder: SimFolder | undefined;
 
   constructor(options: SimNodeOptions) {
     const { nodeId, seed, profile, scheduler } = options;
@@ -224,11 +226,16 @@ export class SimNode {
       nodeId,
       profile,
       founders: this.#founders,
+      folder: this.folder,
       wallMs: () => this.clock.wallMs,
       machine: {
         disk: this.disk.attach(process),
         openState: () => Promise.resolve(this.state.attach(process)),
-        timers: { nowMs: () => this.clock.monotonicMs, after },
+        timers: {
+          nowMs: () => this.clock.monotonicMs,
+          after,
+          ...(this.folder && { wallMs: () => Math.floor(this.clock.wallMs) }),
+        },
         segmentBytes: profile.knobs.segmentBytes,
         ballastBytes: 0,
         randomId: () =>
