@@ -213,13 +213,13 @@ describe('faults', () => {
     });
   });
 
-  test('a restore without -w, or of a missing or truncated backup, changes nothing', async () => {
+  test('an unconfirmed restore, or one of a missing or truncated backup, changes nothing', async () => {
     const before = await podIds();
     await underLoad(async () => {
       await expect(paste('kubernetes-restore')).rejects.toThrow('locks.backup is not a file');
       await paste('new.backup');
       await desk('mv locks.*Z.backup locks.backup');
-      await expect(restore('fencepost locks.backup')).rejects.toThrow(/suggest -w 86\d{3}\./);
+      await expect(restore('fencepost locks.backup')).rejects.toThrow('add -y to agree');
       await desk('truncate --size -1 locks.backup');
       await expect(paste('kubernetes-restore')).rejects.toThrow(/incomplete.*are unchanged/s);
     });
@@ -235,8 +235,10 @@ describe('faults', () => {
       await call('SET', 'state', 'later');
       await call('ACL', 'DELUSER', 'retired');
       await call('ACL', 'SETUSER', 'app', 'on', '>first', '~é"*', '+@lock');
-      await expectNewPods(() => paste('kubernetes-restore'));
+      await expectNewPods(() => restore('-y fencepost locks.backup'));
       await expectVoters(3);
+      await expect(call('KLOCK', 'lost', 'other', '86400000')).rejects.toThrow('end-recovery');
+      await call('FENCEPOST', 'END-RECOVERY');
     }, outageErrors);
     expect(await call('GET', 'state')).toBe('saved');
     expect(await call('ACL', 'USERS')).toEqual(['app', 'default']);

@@ -306,6 +306,7 @@ async function expectRestored(name: string, oldToken: number): Promise<void> {
   await waitForCluster();
   const lock = await onWorkstation(`fencepost call KGET ${name}`);
   expect(Number(/"token"\n.* (\d+)/.exec(lock)?.[1])).toBeGreaterThan(oldToken);
+  await onWorkstation(blockWith('end-recovery', 'backup'));
 }
 
 /** Erases the machines and the folder, and follows the last release's production guide with npm. */

@@ -75,7 +75,7 @@ test('an empty node is left out, but a node that withholds its data fails the ba
   expect(await backUp([1, 3, 4])).toMatchObject({ code: 0 });
 });
 
-test("a folder's backup changes no file, and its suggestion leaves out minimum holds", {
+test("a folder's backup changes no file", {
   tags: 'nightly',
 }, async () => {
   const dataFolder = temporaryFolder();
@@ -84,7 +84,6 @@ test("a folder's backup changes no file, and its suggestion leaves out minimum h
   const server = await startServer({ dataFolder });
   onTestFinished(async () => void (await server.stop()));
   const port = ['--port', `${server.port}`];
-  await runMain(['run', ...port, '--hold-at-least', '12h', 'invoices', '--', 'true']);
   for (const [name, ttl] of Object.entries({ 'order:1': '5m', 'order:2': '9m', report: '1h' }))
     await runMain(['lock', name, '--ttl', ttl, ...port]);
   expect((await backUp()).stderr).toContain(`has the data folder ${dataFolder} open`);
@@ -101,8 +100,7 @@ test("a folder's backup changes no file, and its suggestion leaves out minimum h
   expect(await backUp()).toMatchObject({ code: 0 });
   expect(listFiles()).toEqual(before);
   expect(JSON.parse((await runMain(['backup', '--check', file, '--json'])).stdout)).toMatchObject({
-    suggestedWaitSeconds: 3600,
-    suggestion: expect.stringMatching(/are 'report' 1h, 'order:\*' 9m\. .* repeat: 'invoices'$/),
+    partitions: [{ keys: 3 }],
   });
 });
 
@@ -113,9 +111,7 @@ test('this build restores the backup in format 2 that 0.7.0 has written', async 
 });
 
 async function expectLocks(file: string, token: number) {
-  const check = JSON.parse((await runMain(['backup', '--check', file, '--json'])).stdout);
-  expect(check.suggestedWaitSeconds).toBe(5400);
-
+  expect(await runMain(['backup', '--check', file])).toMatchObject({ code: 0 });
   const dataFolder = `${file}.restored`;
   const restored = await runMain(['restore', file, '--data', dataFolder, '--wait', '1s']);
   expect(restored.stdout).toMatch(/^waiting .* 1s left\nrestored .*\n$/);

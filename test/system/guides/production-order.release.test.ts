@@ -305,9 +305,10 @@ async function bootLostMachines(): Promise<void> {
   await site.on(3, 'systemctl start');
 }
 
-/** The workers have finished their jobs, which replaces the wait for the old locks' expiry. */
+/** The workers have finished their jobs, so the operator ends the recovery period. */
 async function restore(block: string): Promise<void> {
-  await site.install(block.replace('--wait 30s', '--wait 1s'));
+  await site.install(block);
+  await site.asAdmin(blockWith('end-recovery', 'backup'));
   expect(await site.asAdmin('fencepost call GET kept')).toContain('keeper');
   await load.start();
 }

@@ -58,10 +58,9 @@ describe.skipIf(process.platform !== 'linux')(
       expect(await findDifferences(site)).toEqual([]);
     });
 
-    test('keeps running without a wait, with a bad backup, or with a live old node', async () => {
+    test('keeps running with a bad backup, or with a live old node', async () => {
       const before = await processes();
       await site.asAdmin('fencepost backup locks.backup; head -c -1 locks.backup > locks.backup2');
-      await expect(site.install(restore)).rejects.toThrow("'kept', suggests at least --wait 1h");
       await expect(site.install(`${restore}2 --wait 0`)).rejects.toThrow('incomplete');
       const damage = `${restore} --wait 0; cp locks.backup2 node-1/restore.backup`;
       await expect(site.install(damage)).rejects.toThrow(/incomplete.*stopped no node/s);
@@ -98,11 +97,14 @@ describe.skipIf(process.platform !== 'linux')(
       );
       await site.on(3, blockWith('--from-folder', 'recover'));
       await site.install(
-        `cp ${site.pathOn(3, 'home/node.backup')} locks.backup; ${restore} --wait 0 10.0.0.3`,
+        `cp ${site.pathOn(3, 'home/node.backup')} locks.backup; ${restore} 10.0.0.3`,
       );
+      await expect(call('KLOCK lost other 3600000')).rejects.toThrow('cluster end-recovery');
       for (const number of [1, 2]) site.addMachine(number);
       await site.install(blocksOf(1).join(''));
       expect(await call('GET later')).toContain('me');
+      await site.asAdmin(blockWith('end-recovery', 'backup'));
+      expect(await call('KLOCK lost other 3600000')).toMatch(/\d{15}/);
       expect(await findDifferences(site)).toEqual([]);
     });
 
@@ -115,6 +117,7 @@ describe.skipIf(process.platform !== 'linux')(
       await expect(site.asAdmin('fencepost cluster init')).rejects.toThrow('has held a cluster');
       await site.asAdmin('fencepost cluster init --start-over');
       expect(await call('GET kept')).toContain('nil');
+      await expect(call('KLOCK kept other 3600000')).rejects.toThrow('cluster end-recovery');
     });
   },
 );

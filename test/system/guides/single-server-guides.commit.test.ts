@@ -40,7 +40,7 @@ test.skipIf(cannotRun)(
     onTestFinished(() => site.remove());
     await site.paste('scp fencepost-*gz 10.0.0.1:');
     const paste = (heading: string, page: string) =>
-      site.on(1, blocksOf(heading, page).join('').replace('--wait 30s', '--wait 1s'));
+      site.on(1, blocksOf(heading, page).join(''));
     const run = (command: string) => site.on(1, `FENCEPOST_HOST=10.0.0.1 fencepost ${command}`);
     const expectVersion = (version: string) =>
       expect.poll(() => run('call INFO')).toContain(`fencepost_version:${version}`);
@@ -52,6 +52,7 @@ test.skipIf(cannotRun)(
     await run('call DEL kept');
     await paste('Restore a single server', 'backup');
     await expect.poll(() => run('call GET kept')).toContain('me');
+    await expect(run('call KLOCK lost me 3600000')).rejects.toThrow('cluster end-recovery');
 
     await run("call ACL SETUSER app on '>new' '~*' +@lock");
     const state = () => Promise.all(['call ACL LIST', 'call KEXTEND kept me 3600000'].map(run));
