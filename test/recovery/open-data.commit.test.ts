@@ -150,6 +150,7 @@ describe('a restore from a stopped node', () => {
     const acquire = async (key: string) => shownReply(await after.run('KLOCK', key, 'you', '1000'));
     assert(typeof lastToken === 'number', 'the lock was granted');
     expect(await acquire('held')).toBeNull();
+    await after.run('FENCEPOST', 'END-RECOVERY');
     expect(await acquire('released')).toBeGreaterThan(lastToken);
   });
 

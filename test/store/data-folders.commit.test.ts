@@ -46,6 +46,7 @@ test.each(archives.filter((name) => !hasCollections(name)))('this build opens %s
     expect(await run(node, 'kget', 'in-log')).toMatch(/"worker-2".*"value":3}/);
     expect(await run(node, 'kget', 'expires')).toMatch(/"worker-3".*"value":4}/);
     expect(await run(node, 'kget', 'released')).toBe('{"kind":"null"}');
+    await run(node, 'fencepost', 'end-recovery');
     granted.push(JSON.parse(await run(node, 'klock', key, 'worker-4', day)).value);
     await node.stop();
   }

@@ -54,6 +54,8 @@ export async function expectContents(
   expect(changed.slice(0, 10)).toEqual([]);
   const requests = contents.reads.map(([args]) => args);
   expect(await site.send(requests, id)).toEqual(contents.reads.map(([, reply]) => reply));
+  // An unpacked sample is a copy, and the recovery period would refuse the next locks.
+  await site.send([['FENCEPOST', 'END-RECOVERY']], id);
   for (const [at, tag] of tags.entries()) {
     const [token] = await site.run([['KLOCK', `${tag}next`, 'owner', day]], id);
     expect(token).toBeGreaterThan(contents.lastTokens[at] ?? Infinity);

@@ -130,6 +130,7 @@ describe('a backup of a running server', () => {
     expect(await client.send('KFENCE', 'resource', '76')).toBe(0);
     expect(await client.send('KREAD', 'state')).toBe('two\r\nlines');
     expect(await client.send('EVALSHA', sha1, '1', 'forever')).toBe('me');
+    expect(await client.send('FENCEPOST', 'END-RECOVERY')).toBe(1);
     const permits = ['one', 'two'].map((owner) =>
       client.send('KLOCK', 'permits', owner, '60000', 'LIMIT', '2'),
     );

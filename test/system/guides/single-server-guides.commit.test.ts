@@ -39,8 +39,7 @@ test.skipIf(cannotRun)(
     const site = await Site.create();
     onTestFinished(() => site.remove());
     await site.paste('scp fencepost-*gz 10.0.0.1:');
-    const paste = (heading: string, page: string) =>
-      site.on(1, blocksOf(heading, page).join(''));
+    const paste = (heading: string, page: string) => site.on(1, blocksOf(heading, page).join(''));
     const run = (command: string) => site.on(1, `FENCEPOST_HOST=10.0.0.1 fencepost ${command}`);
     const expectVersion = (version: string) =>
       expect.poll(() => run('call INFO')).toContain(`fencepost_version:${version}`);
