@@ -124,7 +124,8 @@ describe('docs/operate/cluster.md', () => {
       const [command = '', ...output] = step.trimEnd().split('\n');
       // If its output is a pipe, redis-cli prints raw values by default.
       const typed = here(command).replace('redis-cli', 'redis-cli --no-raw');
-      expect(await shell(typed), command).toBe(output.join('\n'));
+      const masked = (text: string): string => text.replace(/\d{13,14}/, 'TOKEN');
+      expect(masked(await shell(typed)), command).toBe(masked(output.join('\n')));
     }
   });
 

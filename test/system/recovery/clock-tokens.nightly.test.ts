@@ -133,8 +133,8 @@ describe.skipIf(lacks('faketime'))('a wall clock that jumps', () => {
   });
 });
 
-async function startGroup(args: readonly string[] = []): Promise<NodeGroup> {
-  const group = await NodeGroup.start({ nodeCount: 3, partitionCount: 1, args });
+async function startGroup(env: Readonly<Record<string, string>> = {}): Promise<NodeGroup> {
+  const group = await NodeGroup.start({ nodeCount: 3, partitionCount: 1, env });
   onTestFinished(() => group.stop());
   return group;
 }
@@ -223,7 +223,7 @@ test.skipIf(lacks('faketime'))(
 );
 
 test("a follower's copy makes the leader leap at once, and a lone setting shows", async () => {
-  const group = await startGroup(withoutClock);
+  const group = await startGroup({ FENCEPOST_TOKENS_ABOVE: '0' });
   const [follower = 0] = group.ids.filter((id) => id !== 1);
   await group.runClusterCommand(1, 'transfer', 'all', '1');
   expect(await group.ask(1, ...lockArgs())).toBe(1);
