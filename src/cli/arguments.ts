@@ -2,7 +2,6 @@ import { readFileSync } from 'node:fs';
 import { Option } from 'commander';
 import { FencepostError } from '../base/errors.ts';
 import { decodeText, encodeText } from '../base/lossless-text.ts';
-import { writeError } from './exit-codes.ts';
 
 /* Turns arguments into the exact bytes of names and owners, as texts of `lossless-text.ts`. */
 
@@ -32,18 +31,19 @@ export function readArgument(text: string, isQuoted = false): string {
 }
 
 /**
- * Rejects an empty argument, which is usually an unset variable, and warns of a server's URL.
+ * Rejects an empty argument, which is usually an unset variable, and a server's URL.
  *
  * @throws FencepostError
  */
 export function readName(argument: string, isQuoted?: boolean): string {
   if (argument === '') throw new FencepostError('BAD_OPTION', 'the name of the lock is empty');
-  if (/^(redis|valkey)s?:\/\//i.test(argument)) writeError(URL_AS_NAME);
+  if (/^(redis|valkey)s?:\/\//i.test(argument)) throw new FencepostError('BAD_OPTION', URL_AS_NAME);
   return readArgument(argument, isQuoted);
 }
 
 const URL_AS_NAME =
-  "warning: this URL counts as the name or pattern of a lock; write -u before a server's URL";
+  "a URL stands in the place of a lock's name: write -u before a server's URL, " +
+  `or use --quoted-input and '"NAME"' for a lock with such a name`;
 
 export function quotedInputOption(): Option {
   const summary = String.raw`accept quoted names and owners with escapes, such as "\xff"`;

@@ -37,10 +37,11 @@ export function withConnectionOptions(
     const file = new Option(`--${name} <file>`, `connect with TLS, and ${summary}`);
     return usesVariables ? file.env(`FENCEPOST_${name.toUpperCase()}`) : file;
   };
-  const addNodes = (text: string, others: readonly string[] = []) => [
-    ...others,
-    ...splitNodes(text),
-  ];
+  const addNodes = (text: string, others: readonly string[] = []) => {
+    const nodes = splitNodes(text);
+    if (nodes.length === 0) throw new InvalidArgumentError('It must be HOST:PORT or a URL.');
+    return [...others, ...nodes];
+  };
   const options = [
     option(
       '--node <host:port>',

@@ -57,17 +57,11 @@ export function translateRedisOptions(command: Command, args: readonly string[])
 }
 
 /**
- * Returns whether the user certainly wants the help. Anywhere but at the end, directly after the
- * command's name, `-h` may be the rest of `-h $HOST` with an unset variable.
+ * Returns whether the user certainly wants the help. Unless it is the only argument, `-h`
+ * may be the rest of `-h $HOST` with an unset variable.
  */
 export function asksForHelp(program: Command, given: readonly string[]): boolean {
-  return endsWithShortHelp(program, given) || hasLongHelp(program, given);
-}
-
-function endsWithShortHelp(command: Command, args: readonly string[]): boolean {
-  const [name = '', ...rest] = args.slice(countLeading(command, args));
-  const subcommand = findSubcommand(command, name);
-  return subcommand ? endsWithShortHelp(subcommand, rest) : args.length === 1 && args[0] === '-h';
+  return given.join() === '-h' || hasLongHelp(program, given);
 }
 
 /** Ignores a `--help` after `--`, or in the command that `call` sends. */

@@ -1,6 +1,5 @@
 import { type Command, CommanderError } from 'commander';
 import { FencepostError } from '../base/errors.ts';
-import { quoteForShell } from '../base/shell-quoting.ts';
 import {
   type Argument,
   findOption,
@@ -10,7 +9,7 @@ import {
   redisFlags,
   splitArguments,
 } from './command-words.ts';
-import { escapeControls } from './output.ts';
+import { refuseLostValues } from './option-values.ts';
 import { asksForHelp } from './redis-options.ts';
 
 /*
@@ -40,8 +39,7 @@ const likelyWords: readonly (readonly [words: string, ...commands: string[]])[] 
 ];
 
 /**
- * Rejects the first argument for which there is better advice than "unknown", and warns of options
- * that `run` takes from its job.
+ * Rejects the first argument for which there is better advice than "unknown".
  *
  * @throws FencepostError `BAD_OPTION`
  */
@@ -54,16 +52,17 @@ export function checkUsage(program: Command, args: readonly string[]): void {
  * Runs the command that the arguments select.
  *
  * @param given the arguments before redis-cli's options were moved and translated
- * @throws FencepostError `BAD_OPTION` if the command is one of the server, if `-h` has shown the
- * help but may have lost its host, or in the place of a refusal that may quote a job's argument
+ * @throws FencepostError `BAD_OPTION` if the command is one of the server, if an option is empty
+ * or repeated, or if `-h` has shown the help but may have lost its host
  */
 export async function runProgram(
   program: Command,
   { args, given }: { args: readonly string[]; given: readonly string[] },
 ): Promise<void> {
   await suggestCall(program, args[0] ?? '');
+  for (const command of leavesOf(program)) refuseLostValues(command);
   try {
-    await parseWithoutQuotingJob(program, args);
+    await program.parseAsync(args, { from: 'user' });
   } catch (failure) {
     const showedHelp =
       failure instanceof CommanderError && failure.code === 'commander.helpDisplayed';
@@ -81,37 +80,6 @@ async function suggestCall(program: Command, word: string): Promise<void> {
   if ((await findArity(word)) === undefined) return;
   const problem = `unknown command '${word}': did you mean 'fencepost call ${word}'?`;
   throw new FencepostError('BAD_OPTION', problem);
-}
-
-/**
- * In `run NAME job --key SECRET`, `run` takes a value that may be the job's secret. Many checks
- * quote a value that they refuse, or a part of it, so one message replaces all their errors.
- */
-async function parseWithoutQuotingJob(program: Command, args: readonly string[]): Promise<void> {
-  const command = findSubcommand(program, args[0] ?? '');
-  const own = command === undefined ? [] : splitArguments(command, args.slice(1));
-  const taken = own.filter((each) => each.isInJob && hasValue(each));
-  // Commander prints its errors before it throws them.
-  if (taken.length > 0) command?.configureOutput({ outputError: () => {} });
-  try {
-    await program.parseAsync(args, { from: 'user' });
-  } catch (failure) {
-    if (taken.length === 0 || !isRefusal(failure)) throw failure;
-    const flags = listOf([...new Set(taken.map(({ flag = '' }) => flag))], 'or');
-    const reason = `the reason is hidden, because the value of ${flags} may be a secret`;
-    throw new FencepostError('BAD_OPTION', `invalid arguments; ${reason}: ${SEPARATE_JOB}`);
-  }
-}
-
-const SEPARATE_JOB = "write -- before the command, and the options of 'run' before the --";
-
-function hasValue({ flag, words }: Argument): boolean {
-  return flag !== undefined && words.join(' ') !== flag;
-}
-
-function isRefusal(failure: unknown): boolean {
-  if (failure instanceof CommanderError) return failure.exitCode !== 0;
-  return failure instanceof FencepostError && failure.code === 'BAD_OPTION';
 }
 
 function findCommandProblem(
@@ -173,7 +141,7 @@ function findOptionProblem(
   args: readonly string[],
 ): string | undefined {
   const own = splitArguments(command, args);
-  const misplaced = own.find((each) => each.isInJob && !mayFollowJob(command, each));
+  const misplaced = own.find((each) => each.isInJob && looksLikeOption(each));
   if (misplaced !== undefined) {
     // An option that only the job knows may be a secret.
     const { flag = '' } = misplaced;
@@ -190,9 +158,10 @@ function findOptionProblem(
   const isFirstWord = !own.some(({ isInJob }) => isInJob);
   if (command.name() === 'run' && isOption(job) && isFirstWord && !wantsHelp)
     return `option '${flagOf(job)}' follows --: write the options of 'run' before the --`;
-  warnOfTakenOptions(own);
   return undefined;
 }
+
+const SEPARATE_JOB = "write -- before the command, and the options of 'run' before the --";
 
 const NOT_A_DATABASE = "option '-n' doesn't choose a database: write --db NUMBER after the command";
 
@@ -216,46 +185,9 @@ function isRedisDatabase([flag, value = '']: readonly string[]): boolean {
   return flag === '-n' && /^\d+$/.test(value);
 }
 
-/**
- * In `run NAME rsync -n a b`, `run` must not take the `-n`, or the copy wouldn't be a dry run.
- * Earlier releases accept their own options there, which are the long ones except for these.
- */
-function mayFollowJob(run: Command, { flag, words: [word = ''] }: Argument): boolean {
-  // Commander accepts `-5`, but would quote `-----BEGIN PRIVATE KEY…` as an unknown option.
-  if (flag === undefined) return !/^-./s.test(word) || !Number.isNaN(Number(word));
-  const isNew = ['--nonblock', '--exclusive', '--quiet', '--conflict-exit-code'].includes(flag);
-  return flag === '--help' || (findOption(run, flag)?.long === flag && !isNew);
-}
-
-/**
- * The job may have such an option too: `run` would then let 100 jobs run for `job --limit 100`.
- * Omits the job's arguments, because any of them may be a secret, even the value of `--user`.
- */
-function warnOfTakenOptions(own: readonly Argument[]): void {
-  const job = own.filter(({ isInJob }) => isInJob);
-  const taken = job.filter(({ flag }) => flag !== undefined);
-  if (taken.length === 0) return;
-  const before = lineOf(own.filter(({ isInJob }) => !isInJob));
-  const program = `${lineOf(job.slice(0, 1))} ...`;
-  const flags = taken.map(({ flag }) => `'${flag}'`).join(', ');
-  const options = taken.map((each) => (hasValue(each) ? `${each.flag} ...` : each.flag)).join(' ');
-  const lines = [
-    `fencepost: warning: 'run' has taken ${flags}, which the command doesn't get`,
-    `  for 'run', write:       fencepost run ${before} ${options} -- ${program}`,
-    `  for the command, write: fencepost run ${before} -- ${program} ${options}`,
-  ];
-  process.stderr.write(`${lines.map(escapeControls).join('\n')}\n`);
-}
-
-function lineOf(args: readonly Argument[]): string {
-  return args.flatMap(withoutPasswords).map(quoteForShell).join(' ');
-}
-
-function withoutPasswords({ words, flag, lastFlag }: Argument): readonly string[] {
-  if (lastFlag === '-a') return [words[0]?.replace(/a.*/s, 'a') ?? '', '***'];
-  // The value of an option may be an address without a scheme.
-  const login = flag === undefined ? /(:\/\/)[^/]*@/ : /^((?:--[\w-]+=)?(?:\w+:\/\/)?).*@/s;
-  return words.map((word) => word.replace(login, '$1***@').replace(/(password=).*/is, '$1***'));
+/** Commander accepts `-5`, but would quote `-----BEGIN PRIVATE KEY…` as an unknown option. */
+function looksLikeOption({ words: [word = ''] }: Argument): boolean {
+  return /^-./s.test(word) && Number.isNaN(Number(word));
 }
 
 /** Names the commands that have an option which this one lacks. */

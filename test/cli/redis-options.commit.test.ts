@@ -5,7 +5,6 @@ import { Command } from 'commander';
 import { afterAll, afterEach, beforeAll, describe, expect, onTestFinished, test, vi } from 'vitest';
 import { writeError } from '../../src/cli/exit-codes.ts';
 import { createProgram, main } from '../../src/cli/main.ts';
-import { runFencepost } from '../harness/run-command.ts';
 import { runMain } from '../harness/run-main.ts';
 import { type ServerProcess, startServer } from '../harness/server-process.ts';
 
@@ -57,8 +56,8 @@ describe.each(callsOf(createProgram([], () => {})))('%j', (path, required, opera
   const words = [...path, ...required, ...operands];
   const places = new Set([0, 1, path.length, words.length]);
 
-  test('-h without a host succeeds only at the end, directly after the name', async () => {
-    expect(await parse([...path, '-h'])).toMatchObject({ code: 0, stderr: '' });
+  test('-h without a host never succeeds', async () => {
+    expect(await parse([...path, '-h'])).toMatchObject({ code: 64, taken: undefined });
     for (const at of places) {
       if (path[0] === 'call' && at === words.length) continue;
       const args = words.toSpliced(at, 0, '-h', '-p', '7301');
@@ -83,7 +82,7 @@ describe.each(callsOf(createProgram([], () => {})))('%j', (path, required, opera
     ['-z', '1'],
     ['--port', '7301'],
     ['--limit', '100'],
-  ])('uses %s %s, warns, or fails, wherever it stands', async (flag, value) => {
+  ])('uses %s %s or fails, wherever it stands', async (flag, value) => {
     for (const at of places) {
       const args = words.toSpliced(at, 0, flag, value);
       const { code, taken, stdout, stderr } = await parse(args);
@@ -93,15 +92,13 @@ describe.each(callsOf(createProgram([], () => {})))('%j', (path, required, opera
         expect([taken, stderr], line).toEqual([undefined, expect.stringMatching(/./)]);
       else if (path[0] === 'call' && at === words.length) expect(taken?.operands).toContain(flag);
       else expect(taken?.options.map(String), line).toContain(value);
-      if (path[0] === 'run' && at === words.length) expect(stderr, line).not.toBe('');
+      if (path[0] === 'run' && at === words.length) expect(code, line).toBe(64);
     }
   });
 });
 
 test.each([
   '-h',
-  'cluster -h',
-  '-p 7301 lock -h',
   'help lock',
   'lock x --help',
   'lock x -h --help',
@@ -114,6 +111,8 @@ test.each([
 });
 
 test.each([
+  'cluster -h',
+  '-p 7301 lock -h',
   '-h lock',
   '-h lock x',
   '-h cluster status',
@@ -143,6 +142,10 @@ test('`lock --json` prints its failure after a -h without a host', async () => {
 
 test.each([
   ['lock x -h dev', 'dev', ['x']],
+  ['-h dev lock x -h db-1', 'db-1', ['x']],
+  ['lock x --node a --node b', 'a', ['x']],
+  ['lock x --owner me --owner me', 'me', ['x']],
+  ['serve --port 1 --port 2', '2', []],
   ['-h dev lock x', 'dev', ['x']],
   ['-h cluster -p 1 cluster status', 'cluster', []],
   ['lock -h db-1 -n 2', 'db-1', ['2']],
@@ -160,6 +163,17 @@ test.each([
 });
 
 test.each([
+  ['run x job --limit 100', "option '--limit' follows the command: write -- before"],
+  ['run x job --help', 'an option follows the command'],
+  ['lock x --node ', 'It must be HOST:PORT or a URL'],
+  ['lock x --node ,', 'It must be HOST:PORT or a URL'],
+  ['lock x --owner ', "option '--owner' is empty"],
+  ['lock x --user=', "option '--user' is empty"],
+  ['cluster setup --prefix ', "option '--prefix' is empty"],
+  ['restore file --aclfile ', "option '--aclfile' is empty"],
+  ['lock x --ttl 5s --ttl 1h', "option '--ttl' has two different values"],
+  ['lock x -w 1 -w 2', "option '-w' has two different values"],
+  ['force x --owner a --owner b', "option '--owner' has two different values"],
   ['run x job -h', "option '-h' follows the command"],
   ['run x job -h db', "option '-h' follows the command"],
   ['run x --bogus job -h', "option '-h' follows the command"],
@@ -187,57 +201,38 @@ test.each([
   expect(await parse(line.split(' '))).toMatchObject({ code: 64, stdout: '', stderr });
 });
 
-test('run prints both corrected commands, without passwords', async () => {
-  const args = ['run', '-q', '-a', password, 'x', './job', 'a b', '--limit', '100', 'c'];
-  const { code, stderr } = await parse(args);
-  expect([code, ...stderr.split('\n').slice(1, -1)]).toEqual([
-    0,
-    "fencepost: warning: 'run' has taken '--limit', which the command doesn't get",
-    "  for 'run', write:       fencepost run -q -a '***' x --limit ... -- ./job ...",
-    "  for the command, write: fencepost run -q -a '***' x -- ./job ... --limit ...",
-  ]);
-});
-
 test.each([`-na${password}`, `-na ${password}`, `-a${password}`, `-u :${password}@db-1`])(
   'run warns of the password in %s, and hides it',
   async (option) => {
-    const { stderr } = await parse(`run ${option} x job --ttl 5s`.split(' '));
-    expect(stderr).toMatch(/using a password.*-- job \.{3} --ttl \.{3}\n$/s);
+    const { stderr } = await parse(`run ${option} x job`.split(' '));
+    expect(stderr).toContain('using a password');
     expect(stderr).not.toContain(password);
   },
 );
 
 test.each([
-  [`env MYSQL_PWD=${password} ./dump --ttl 5m`, 0],
-  [`./dump --ttl 5m ${password}`, 0],
-  [`./dump -5 - ${password} --tls`, 0],
-  [`curl --user app:${password}`, 0],
-  [`curl --user=app:${password}`, 0],
-  [`mysql -p${password}`, 64],
-  [`mysql -p ${password}`, 64],
-  [`./dump --${password}`, 64],
-  [`./dump -----${password}`, 64],
-])('run prints no secret of the job `%s`', async (job, expected) => {
-  const { code, stdout, stderr } = await parse(`run x ${job}`.split(' '));
-  expect([code, stderr]).toEqual([expected, expect.stringMatching(/./)]);
+  `env MYSQL_PWD=${password} ./dump --ttl 5m`,
+  `./dump -5 - ${password} --tls`,
+  `curl --user app:${password}`,
+  `curl --user=app:${password}`,
+  `mysql -p${password}`,
+  `mysql -p ${password}`,
+  `./dump --${password}`,
+  `./dump -----${password}`,
+  `./dump --key ${password}`,
+  `./dump --url https://localhost/${password}`,
+])('run refuses the job `%s` without --, and prints no secret', async (job) => {
+  const { code, taken, stdout, stderr } = await parse(`run x ${job}`.split(' '));
+  expect([code, taken, stderr]).toEqual([64, undefined, expect.stringContaining('write -- ')]);
   expect(stdout + stderr).not.toContain(password);
 });
 
-test.each([
-  ...'key cert cacert requirepass-file port db timeout ttl wait hold-at-least limit'
-    .split(' ')
-    .map((name) => `--${name} ${password}`),
-  `--key=${password}`,
-  `--url https://localhost/${password}`,
-  `--node localhost:1,localhost:${password}`,
-])('run hides why it refuses the job `./dump %s`', async (option) => {
-  const { code, stdout, stderr } = await runFencepost(`run x ./dump ${option}`.split(' '));
-  const advice = new RegExp(`the value of '${option.split(/[ =]/)[0]}' .*: write -- before`);
-  expect([code, stderr]).toEqual([64, expect.stringMatching(advice)]);
-  expect(stdout + stderr).not.toContain(password);
+test('--lock with two names acquires neither', async () => {
+  const result = await parse('--lock a --lock b'.split(' '));
+  expect(result).toMatchObject({ code: 64, taken: undefined, stdout: 'f0 not acquired\n' });
 });
 
-test.each(['run x --ttl soon ./dump --tls', 'run x --ttl soon -- ./dump --key k'])(
+test.each(['run x --ttl soon ./dump', 'run x --ttl soon -- ./dump --key k'])(
   '`fencepost %s` quotes the invalid value, because it takes none from the job',
   async (line) => {
     const stderr = expect.stringContaining("'soon' is invalid");
@@ -327,24 +322,44 @@ describe('with a server', () => {
   });
 
   test.each([
-    ['lock -h', 0],
+    ['lock --help', 0],
+    ['lock -h', 64],
     ['lock x -h', 64],
   ])('`%s` shows the help in the shell, which exits with %i', async (line, code) => {
     const result = await runMain(['shell', '-p', `${server.port}`], { input: `${line}\n` });
     expect(result).toMatchObject({ code, stdout: expect.stringContaining('Usage:') });
   });
 
+  const runOnServer = (line: string) =>
+    runMain(line.split(' '), {
+      env: { FENCEPOST_PORT: `${server.port}`, FENCEPOST_REQUIREPASS: password },
+    });
+
   test.each([
-    [['locks', 'redis://db-1'], 'this URL counts as the name or pattern'],
-    [['--get-lock', 'redis://db-1'], 'this URL counts as the name or pattern'],
-    [['call', 'DEL', 'a', '-h', 'db-1'], 'warning: -h follows the command'],
-    [['get', 'https://example.com/page'], /^$/],
-    [['call', 'SET', 'a', '-h', 'NX'], /^$/],
-    [['call', '--', 'DEL', 'a', '-h', 'db-1'], /^$/],
-  ])('%j works, and warns of a misplaced server', async (args, text) => {
-    const env = { FENCEPOST_PORT: `${server.port}`, FENCEPOST_REQUIREPASS: password };
-    const { code, stderr } = await runMain(args, { env });
-    expect(code).toBe(0);
-    expect(stderr).toMatch(text);
+    ['locks redis://db-1', "write -u before a server's URL"],
+    [`lock redis://:${password}@db-1`, "write -u before a server's URL"],
+    ['--get-lock redis://db-1', "write -u before a server's URL"],
+    ['call DEL kept -h db-1', '-h follows the command'],
+    ['call DEL kept -h', '-h follows the command'],
+    ['call DEL kept -p', '-p follows the command'],
+    ['call DEL kept -n 2', '-n follows the command'],
+    ['call DEL kept --help', '--help follows the command'],
+    [`call DEL kept -a ${password}`, '-a follows the command'],
+    [`call DEL kept -u redis://:${password}@db-1`, '-u follows the command'],
+  ])('`%s` is refused, and changes nothing', async (line, problem) => {
+    await runOnServer('call SET kept 1');
+    const { code, stdout, stderr } = await runOnServer(line);
+    expect([code, stderr]).toEqual([64, expect.stringContaining(problem)]);
+    expect(stdout + stderr).not.toContain(password);
+    expect((await runOnServer('call EXISTS kept')).stdout).toBe('(integer) 1\n');
+  });
+
+  test.each([
+    'get https://example.com/page',
+    'get --quoted-input "redis://db-1"',
+    'call SET a -h NX',
+    'call -- DEL a -h db-1',
+  ])('`%s` works', async (line) => {
+    expect(await runOnServer(line)).toMatchObject({ code: 0, stderr: '' });
   });
 });

@@ -57,9 +57,3 @@ test("0.7.0: a hold lasts although the server's clock has jumped past its end", 
   await client.send('LSET', record, '-3', `${Date.now() - 60_000}`);
   expect((await job()).code).toBe(0);
 });
-
-test('0.6.0: without --, the options of run may follow the job', async () => {
-  const stderr = expect.stringContaining("'run' has taken '--ttl'");
-  const result = await fencepost('run old echo ran --ttl 5s');
-  expect(result).toEqual({ code: 0, stdout: 'ran\n', stderr });
-});

@@ -1,6 +1,7 @@
 import { FencepostError } from '../../base/errors.ts';
 import { displayText, quoteText } from '../../base/lossless-text.ts';
-import { exitCodes, writeError } from '../exit-codes.ts';
+import { redisFlags } from '../command-words.ts';
+import { exitCodes } from '../exit-codes.ts';
 import { type CallOptions, sendCommand } from '../send-command.ts';
 
 /**
@@ -27,21 +28,16 @@ export async function checkTrailingFlag(
   words: readonly string[],
   flags: readonly string[],
 ): Promise<void> {
-  // `-p` is the flag of redis-cli.
-  const isFlag = (word: string, at: number) =>
-    flags.includes(word.replace(/=.*/s, '')) ||
-    (word === '-p' && /^\d+$/.test(words[at + 1] ?? ''));
-  // Earlier releases send the other flags of redis-cli, so those only get a warning.
-  const refused = words.find(isFlag);
-  const flag = refused ?? words.slice(0, -1).find((word) => ['-h', '-a', '-u'].includes(word));
+  // `-n` chooses the database in redis-cli.
+  const all = [...flags, ...redisFlags.keys(), '-n', '--help'];
+  const flag = words.find((word) => all.includes(word.replace(/=.*/s, '')));
   if (flag === undefined) return;
   const arity = (await findArity(words[0] ?? '')) ?? 1;
-  const hasValue = !/=|^--(tls|quoted-input)$/.test(flag) && words.at(-1) !== flag;
+  const hasValue = !/=|^--(tls|quoted-input|help)$/.test(flag) && words.at(-1) !== flag;
   if (words.length - (hasValue ? 2 : 1) < Math.abs(arity)) return;
   const advice = 'write options before the command, or -- before it to send this as an argument';
   const problem = `${flag.replace(/=.*/s, '')} follows the command: ${advice}`;
-  if (refused !== undefined) throw new FencepostError('BAD_OPTION', problem);
-  writeError(`warning: ${problem}`);
+  throw new FencepostError('BAD_OPTION', problem);
 }
 
 /** Returns the arity of one of the server's commands. */
