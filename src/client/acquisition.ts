@@ -1,14 +1,13 @@
-import { FencepostError } from '../base/errors.ts';
 import { publish } from './diagnostics.ts';
 import { ReplyError } from './errors.ts';
 import type { Confirmation, Lease } from './lease.ts';
 import { type LockInfo, lockInfoOf } from './lock-info.ts';
 import { isTemporary } from './routing/failures.ts';
 import type { Nodes } from './routing/nodes.ts';
-import type { Answer, Copy, PendingRequest, QueueWish } from './routing/request.ts';
+import type { Answer, Copy, PendingRequest, QueueWish, RequestOptions } from './routing/request.ts';
 import { runtime } from './runtime.ts';
 
-/** The lock has other holders. */
+/** A leader has replied that the lock has other holders. */
 export interface Refusal {
   readonly kind: 'refusal';
   /** Undefined unless the reply has named the holder. */
@@ -23,8 +22,8 @@ export interface AcquisitionOptions {
   readonly previousOwner: string | undefined;
 }
 
-/** The minimum time to wait for the first reply, because the client may have to connect. */
-const firstReplyMsMin = 1_000;
+/** The minimum time for the first reply and the last one, because the client may have to connect. */
+const replyMsMin = 1_000;
 
 /** A grant is confirmed if it has waited in the queue for this fraction of the time to live. */
 const freshFraction = 0.1;
@@ -33,14 +32,17 @@ const freshFraction = 0.1;
  * One call of `acquire`. Usually it is a single request, which waits in the server's queue if the
  * lock is taken. `KLOCK` returns the same lease if its owner already has it, so asking again is
  * always safe.
+ *
+ * A place in the queue proves nothing about the end of the wait, because the cluster may have lost
+ * its majority since. So a caller whose time runs out asks once more, and only that reply refuses it.
  */
 export class Acquisition {
   readonly #nodes: Nodes;
   readonly #lease: Lease;
   readonly #options: AcquisitionOptions;
   readonly #endMs: number;
-  /** Whether a node has said that the lock is taken. That then explains a timeout. */
-  #isRefused = false;
+  /** Whether a node has queued the wait, or said that the lock is taken. */
+  #isWaiting = false;
   #cancellation: { readonly reason: unknown } | undefined = undefined;
   #wake: (() => void) | undefined = undefined;
 
@@ -51,7 +53,7 @@ export class Acquisition {
     this.#endMs = runtime.nowMs() + (options.waitMs > 0 ? options.waitMs : nodes.replyMsMax);
   }
 
-  /** @throws the reason of `cancel`, or the errors of `Nodes.request` if no node ever replied */
+  /** @throws the reason of `cancel`, or the errors of `Nodes.request` if no leader has decided */
   async run(): Promise<Confirmation | Refusal> {
     try {
       const { previousOwner } = this.#options;
@@ -63,10 +65,6 @@ export class Acquisition {
     } catch (failure) {
       this.#lease.giveUp(failure);
       this.throwIfCancelled();
-      // A mocked timer can end the wait although the clock hasn't moved.
-      const hasTimedOut = failure instanceof FencepostError && failure.code === 'NO_REPLY';
-      if (this.#isRefused && (hasTimedOut || this.#leftMs() <= 0))
-        return { kind: 'refusal', holder: undefined };
       throw failure;
     }
   }
@@ -83,44 +81,59 @@ export class Acquisition {
   }
 
   async #repeat(): Promise<Confirmation | Refusal> {
-    const { names } = this.#lease.options;
-    const replyMsMin = Math.min(firstReplyMsMin, this.#nodes.replyMsMax);
     let mayWait = this.#options.waitMs > 0;
-    for (let limitMsMin = replyMsMin; ; ) {
+    for (let limitMsMin = this.#replyMsMin; ; limitMsMin = 0) {
       this.throwIfCancelled();
       const limitMs = Math.max(this.#leftMs(), limitMsMin);
-      limitMsMin = 0;
-      if (this.#isRefused && limitMs === 0) return { kind: 'refusal', holder: undefined };
+      if (this.#isWaiting && limitMs === 0) return await this.#askLast();
       const wait: QueueWish | undefined = mayWait ? this.#wish() : undefined;
       let answer: Answer;
       try {
-        answer = await this.#ask(limitMs, wait);
+        answer = await this.#ask({ limitMs, wait });
       } catch (failure) {
         // Without the wait, the next reply shows whether the error concerns the lock itself.
-        const isWaitRefused = wait?.wasSent && failure instanceof ReplyError;
-        if (!isWaitRefused || isTemporary(failure)) throw failure;
-        mayWait = false;
-        continue;
+        if (wait?.wasSent && failure instanceof ReplyError && !isTemporary(failure)) {
+          mayWait = false;
+          continue;
+        }
+        // A mocked timer can end the wait although the clock hasn't moved.
+        const hasTimedOut = isTemporary(failure) || this.#leftMs() <= 0;
+        if (this.#isWaiting && hasTimedOut) return await this.#askLast();
+        throw failure;
       }
-      const { reply, sentAtMs, wasQueued, link } = answer;
-      const token = findToken(reply);
-      if (token !== undefined) {
-        if (!this.#isStale({ sentAtMs, isQueued: wasQueued }))
-          return { kind: 'grant', token, sentAtMs, node: link.lane.node };
-        mayWait = false;
-        continue;
-      }
-      if (reply !== null) this.#lease.trace.runCount -= 1;
-      if (this.#options.waitMs === 0) {
-        return { kind: 'refusal', holder: lockInfoOf(reply, names[0]) ?? undefined };
-      }
-      this.#noteRefusal();
-      if (this.#leftMs() <= 0) continue;
+      const result = this.#read(answer);
+      if (result?.kind === 'grant') return result;
+      mayWait = result !== undefined;
+      if (result === undefined) continue;
+      if (this.#options.waitMs === 0 || this.#leftMs() <= 0) return result;
+      this.#noteWaiting();
       await this.#awaitTurn();
-      // The lock may have become free meanwhile, so the caller asks even if its time is over.
-      mayWait = this.#leftMs() > 0;
-      limitMsMin = replyMsMin;
     }
+  }
+
+  /** Asks without waiting, after the end of the wait. The lock may also have become free. */
+  async #askLast(): Promise<Confirmation | Refusal> {
+    const sinceMs = runtime.nowMs();
+    const busyEndMs = sinceMs + this.#nodes.replyMsMax;
+    for (;;) {
+      this.throwIfCancelled();
+      const limitMs = Math.max(0, sinceMs + this.#replyMsMin - runtime.nowMs());
+      const result = this.#read(await this.#ask({ limitMs, busyEndMs }));
+      if (result !== undefined) return result;
+    }
+  }
+
+  /** Returns undefined for a grant that is too old to be trusted. */
+  #read(answer: Answer): Confirmation | Refusal | undefined {
+    const { reply, sentAtMs, wasQueued, link } = answer;
+    const token = findToken(reply);
+    if (token !== undefined) {
+      if (this.#isStale({ sentAtMs, isQueued: wasQueued })) return undefined;
+      return { kind: 'grant', token, sentAtMs, node: link.lane.node };
+    }
+    if (reply !== null) this.#lease.trace.runCount -= 1;
+    const [name] = this.#lease.options.names;
+    return { kind: 'refusal', holder: lockInfoOf(reply, name) ?? undefined };
   }
 
   async #takeOver(previousOwner: string): Promise<Confirmation | Refusal> {
@@ -128,7 +141,11 @@ export class Acquisition {
     return grant ?? { kind: 'refusal', holder: undefined };
   }
 
-  #ask(limitMs: number, wait: QueueWish | undefined): Promise<Answer> {
+  #ask({
+    limitMs,
+    wait,
+    busyEndMs,
+  }: Pick<RequestOptions, 'limitMs' | 'wait' | 'busyEndMs'>): Promise<Answer> {
     const { names, mode } = this.#lease.options;
     const { waitMs, wantsHolder } = this.#options;
     // The holders of a semaphore would make each refusal large.
@@ -137,6 +154,7 @@ export class Acquisition {
     return this.#nodes.request(getsHolder ? [...words, 'GET'] : words, {
       key: names[0],
       limitMs,
+      busyEndMs,
       lane: this.#lease.lane,
       names,
       owner: this.#lease.chosenOwner,
@@ -148,8 +166,8 @@ export class Acquisition {
   #wish(): QueueWish {
     const onQueued = (request: PendingRequest): void => {
       const leftMs = this.#leftMs();
-      if (!this.#isRefused && leftMs < firstReplyMsMin) request.limitTo(leftMs);
-      this.#noteRefusal();
+      if (!this.#isWaiting && leftMs < replyMsMin) request.limitTo(leftMs);
+      this.#noteWaiting();
     };
     return { endMs: this.#endMs, wasSent: false, onQueued, isStale: (copy) => this.#isStale(copy) };
   }
@@ -159,11 +177,11 @@ export class Acquisition {
     return (copy.isQueued && isOld) || this.#lease.trustedMs(copy) <= 0;
   }
 
-  #noteRefusal(): void {
+  #noteWaiting(): void {
     const { names, owner } = this.#lease.options;
-    const beginsWait = !this.#isRefused && this.#leftMs() > 0;
+    const beginsWait = !this.#isWaiting && this.#leftMs() > 0;
     if (beginsWait) publish('wait', { name: names[0], owner }, this.#lease.context);
-    this.#isRefused = true;
+    this.#isWaiting = true;
   }
 
   /** The node has refused the wait, or ended it early. */
@@ -185,6 +203,10 @@ export class Acquisition {
         resolve();
       };
     });
+  }
+
+  get #replyMsMin(): number {
+    return Math.min(replyMsMin, this.#nodes.replyMsMax);
   }
 
   #leftMs(): number {

@@ -82,7 +82,7 @@ export class FencepostClient {
    *
    * @param name several names must be in the same partition, for example `{order:7}:a` and
    *   `{order:7}:b`
-   * @throws LockTimeoutError if other owners held the lock until the end of `waitMs`
+   * @throws LockTimeoutError if a leader has said at the end of `waitMs` that the lock is taken
    * @throws FencepostError NO_REPLY if no node replied; ReplyError if the server returned an error
    */
   async acquire(name: Bytes | readonly Bytes[], options: AcquireOptions): Promise<Lock> {

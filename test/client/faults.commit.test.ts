@@ -5,6 +5,7 @@ import type { Knobs } from '../sim/profile.ts';
 import type { Application } from '../sim/real-client/application.ts';
 import { Scene } from '../sim/real-client/scene.ts';
 import { SimConnection } from '../sim/real-client/sim-connection.ts';
+import type { SimNode } from '../sim/world/sim-node.ts';
 
 /*
  * The real client on a simulated cluster, in virtual time. The simulator's checkers run too, so a
@@ -444,6 +445,62 @@ describe('a batch that fills the connection', () => {
   test('for many locks lets no caller time out on a free one', async () => {
     expect(await measure((at) => `export:${at}`)).toBeLessThan(3_050);
   });
+});
+
+describe('a wait that outlasts the majority ends with an outage, and not with a busy lock,', () => {
+  const faults: Record<string, (scene: Scene, node: SimNode) => void> = {
+    dead: (scene, node) => scene.cluster.crash(node),
+    frozen: (_, { process }) => process?.pause(),
+  };
+  const cases = Object.keys(faults).flatMap((fault) =>
+    ['the leader', 'a follower', 'no node'].flatMap((survivor) =>
+      [300, 15_000].map((leftMs) => ({ fault, survivor, leftMs })),
+    ),
+  );
+
+  test.for(cases)('if all but $survivor are $fault for the last $leftMs ms', async (each) => {
+    const { scene, app, other, acquire } = await start(3);
+    await acquire(other, 'job');
+    const options = { ttlMs, waitMs: 1_000 + each.leftMs };
+    const waiting = scene.begin(app, (client) => client.tryAcquire('job', options));
+    await scene.wait(1_000);
+    const { leader, nodes } = scene.cluster;
+    const follower = nodes.find((node) => node !== leader);
+    const survivor = { 'the leader': leader, 'a follower': follower }[each.survivor];
+    for (const node of nodes) if (node !== survivor) faults[each.fault]?.(scene, node);
+    await scene.wait(each.leftMs + 1_100);
+    await expect(Promise.race([waiting, 'waits'])).rejects.toMatchObject({
+      code: expect.stringMatching(/^(NO_REPLY|CLUSTERDOWN|UNCERTAIN)$/),
+    });
+  });
+});
+
+test('a wait that outlasts a failover ends with a busy lock', async () => {
+  const { scene, app, other, acquire } = await start(3);
+  await acquire(other, 'job');
+  const waiting = scene.begin(app, (client) => client.tryAcquire('job', { ttlMs, waitMs: 8_000 }));
+  await scene.wait(1_000);
+  scene.cluster.crash(scene.cluster.leader);
+  expect(await scene.finish(waiting)).toBeNull();
+});
+
+test('callers that time out together on a slow server all learn that the lock is busy', async () => {
+  const { scene, app, other, acquire } = await start(1, { shareCountMax: 4 });
+  await acquire(other, 'job');
+  const waiting = scene.begin(app, (client) =>
+    many(40, () => client.tryAcquire('job', { ttlMs, waitMs: 2_000 })),
+  );
+  await scene.wait(1_900);
+  const { submit } = SimConnection.prototype;
+  const spy = vi.spyOn(SimConnection.prototype, 'submit');
+  onTestFinished(() => spy.mockRestore());
+  spy.mockImplementation(function (this: SimConnection, ...args) {
+    if (args[0][0] === 'KLOCK') this.stall(200_000, 'replies');
+    submit.apply(this, args);
+  });
+  await scene.wait(1_300);
+  expect(await Promise.race([waiting, 'waits'])).toBe('waits');
+  expect(new Set(await scene.finish(waiting))).toEqual(new Set([null]));
 });
 
 describe('an acquisition ends in time', () => {

@@ -138,7 +138,11 @@ export const clientMutants: readonly Mutant[] = [
   mutant(
     'no-last-try',
     "a caller that polls doesn't ask again at its deadline",
-    { file: acquisition, from: '            limitMsMin = replyMsMin;', to: ';' },
+    {
+      file: acquisition,
+      from: 'async #askLast() {',
+      to: "async #askLast() { this.throwIfCancelled(); return { kind: 'refusal' };",
+    },
     { ...calm, workload: longLeases, knobs: { asyncWaitCountMax: 2, clientPollCountMax: 1 } },
   ),
   mutant(

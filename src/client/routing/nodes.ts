@@ -11,7 +11,7 @@ import { runtime, type Timer } from '../runtime.ts';
 import { backoffMs } from '../timers.ts';
 import { Backlog } from './backlog.ts';
 import { isLate } from './failures.ts';
-import { Lane, type LaneHost, type LaneName } from './lane.ts';
+import { Lane, type LaneHost, type LaneName, patienceMsMax } from './lane.ts';
 import { Link } from './link.ts';
 import { Order } from './order.ts';
 import { Pollers } from './pollers.ts';
@@ -64,6 +64,7 @@ export class Nodes {
   #awaitedCount = 0;
   #ticker: Timer | undefined;
   #tickedMs = 0;
+  #answeredMs = Number.NEGATIVE_INFINITY;
   /** Replaces the login of the settings. */
   #login: Login = {};
   #holdsLocks = (): boolean => false;
@@ -86,8 +87,12 @@ export class Nodes {
       countNodes: () => this.#topology.size,
       connect: (lane) => this.#connect(lane),
       avoid: (node) => this.#topology.avoid(node),
-      answer: (copy, reply) =>
-        copy.request.answer(copy, removePrefix(reply, copy.request.words, this.#prefix)),
+      answer: (copy, reply) => {
+        const { request } = copy;
+        // A node without a leader answers the requests that are pinned to it, too.
+        if (request.options.pinnedNode === undefined) this.#answeredMs = runtime.nowMs();
+        request.answer(copy, removePrefix(reply, request.words, this.#prefix));
+      },
       noteQueued: (request) => {
         this.#order.leave(request);
         request.options.wait?.onQueued(request);
@@ -292,6 +297,8 @@ export class Nodes {
 
   #timeOut(request: PendingRequest): void {
     const { failures, lane, options } = request;
+    const busyEndMs = Math.min(options.busyEndMs ?? 0, this.#answeredMs + patienceMsMax);
+    if (busyEndMs > runtime.nowMs()) return request.limitTo(busyEndMs - runtime.nowMs());
     // The request may have arrived while its lane was backing off.
     const final = lane?.failure && failures.add(lane.failure, lane.node.address);
     const opening = [...this.#lanes].flatMap(({ name, links }) =>

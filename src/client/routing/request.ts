@@ -25,6 +25,11 @@ export interface RequestOptions {
   /** After this time without a reply, the promise rejects. It counts from `sinceMs`, or now. */
   readonly limitMs: number;
   readonly sinceMs?: number | undefined;
+  /**
+   * Until this time, the request outlasts `limitMs` while other requests get their replies. Thousands
+   * of them may be ahead of it, and a busy server must not look like one that has failed.
+   */
+  readonly busyEndMs?: number | undefined;
   /** The default is `main`. */
   readonly lane?: LaneName | undefined;
   /** The lane to use if `lane` can't connect to a node that works. */

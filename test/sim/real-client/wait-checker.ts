@@ -74,7 +74,10 @@ export class WaitChecker {
     this.#open.delete(wait);
     if (wait.caller.process.frozenUntilMicros > open.beganAtMicros) return;
     const tookMs = (this.#options.scheduler.nowMicros - open.beganAtMicros) / 1_000;
-    const limitMs = (wait.waitMs || replyMsDefault) + graceMs;
+    // After a fault, the last request may get more time, because other requests have replies.
+    const isFlawless = this.#options.wasFlawlessSince(wait.caller.name, open.beganAtMicros);
+    const lastMs = isFlawless || wait.waitMs === 0 ? 0 : replyMsDefault - 1_000;
+    const limitMs = (wait.waitMs || replyMsDefault) + lastMs + graceMs;
     check(tookMs <= limitMs, 'an acquisition ends in time', () => `${open.uuid}: ${tookMs} ms`);
   }
 

@@ -1,0 +1,58 @@
+import { cp, mkdtemp, rm } from 'node:fs/promises';
+import { tmpdir } from 'node:os';
+import { join } from 'node:path';
+import { afterAll, beforeAll, expect, test } from 'vitest';
+import { FencepostClient } from '../../src/index.ts';
+import { runFencepost } from '../harness/run-command.ts';
+import { type ServerProcess, startServer } from '../harness/server-process.ts';
+
+/* A server that starts from a copy of its folder refuses each lock for its time to live. */
+
+const refusal = 'TRYAGAIN the server has recovered';
+
+let folder: string;
+let server: ServerProcess;
+let client: FencepostClient;
+
+beforeAll(async () => {
+  folder = await mkdtemp(join(tmpdir(), 'fencepost-test-'));
+  const [original, copy] = [join(folder, 'original'), join(folder, 'copy')];
+  await (await startServer({ dataFolder: original })).stop();
+  await cp(original, copy, { recursive: true });
+  server = await startServer({ dataFolder: copy });
+  client = new FencepostClient({ port: server.port });
+});
+
+afterAll(async () => {
+  await client.close();
+  await server.stop();
+  await rm(folder, { recursive: true });
+});
+
+test('a waiter gets the lock, and a standby leads, when their time has come', async () => {
+  const ttlMs = 6_000;
+  const stop = new AbortController();
+  const onElected = () => stop.abort();
+  const election = client.elect('leader', { ttlMs, onElected, signal: stop.signal });
+  const done = client.using('job', { ttlMs, waitMs: 60_000 }, () => 'done');
+  await expect(client.call('KLOCK', 'other', 'me', ttlMs)).rejects.toThrow(refusal);
+  expect(await Promise.all([done, election])).toEqual(['done', undefined]);
+});
+
+test.for([1, 1_500])('a wait of %i ms that ends earlier gets the refusal', async (waitMs) => {
+  const options = { ttlMs: 600_000, waitMs };
+  await Promise.all([
+    expect(client.acquire('a', options)).rejects.toThrow(refusal),
+    expect(client.tryAcquire('b', options)).rejects.toThrow(refusal),
+    expect(client.using(['{c}1', '{c}2'], options, () => 0)).rejects.toThrow(refusal),
+  ]);
+});
+
+test.for([
+  ['lock', 'job'],
+  ['run', '-E', '0', 'job', '--', 'true'],
+])('fencepost %s reports the refusal, and no conflict', async ([command = '', ...args]) => {
+  const options = ['--port', String(server.port), '--ttl', '10m', '--wait', '1s'];
+  const { code, stderr } = await runFencepost([command, ...options, ...args]);
+  expect([code, stderr]).toEqual([1, expect.stringContaining(refusal)]);
+});
