@@ -98,6 +98,8 @@ test('copies of all folders at new addresses leave the original nodes alone', {
   await startAll(group);
   await startAll(copies);
   await expectMoved(copies);
+  expect(String(await copies.ask(1, 'KLOCK', 'copied', 'new', '600000'))).toContain('TRYAGAIN');
+  expect(await copies.runClusterCommand(1, 'end-recovery')).toMatchObject({ code: 0 });
   expect(await copies.ask(1, 'KLOCK', 'copied', 'new', '600000')).toBeGreaterThan(2 ** 40);
   expect(await group.ask(1, 'GET', 'copied')).toBeNull();
   await expectMoved(group);
