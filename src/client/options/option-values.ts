@@ -19,7 +19,7 @@ export type Values<Table extends Readers> = {
   readonly [Name in keyof Table]?: ReturnType<Table[Name]>;
 };
 
-/** Converts the options that are set, and warns about unknown ones. `null` means not set. */
+/** Converts the options that are set, and refuses unknown ones. `null` means not set. */
 export function readOptions<Table extends Readers>(
   given: unknown,
   readers: Table,
@@ -28,7 +28,8 @@ export function readOptions<Table extends Readers>(
   const options = readObject(given ?? {}, `the options of ${where}`);
   for (const name of Object.keys(options)) {
     if (Object.hasOwn(readers, name)) continue;
-    if (Reflect.get(options, name) !== undefined) warnAboutOption(name, where);
+    const value: unknown = Reflect.get(options, name);
+    if (value !== undefined && value !== null) throw unknownOption(name, readers, where);
   }
   const values: Record<string, unknown> = {};
   // This runs for every lock, and `Object.entries` is slow.
@@ -39,14 +40,11 @@ export function readOptions<Table extends Readers>(
   return values as Values<Table>;
 }
 
-const warned = new Set<string>();
-
-/** Emits a process warning, once for each option. */
-function warnAboutOption(name: string, where: string): void {
-  const message = `${where} ignores the unknown option '${name}'`;
-  if (warned.has(message)) return;
-  warned.add(message);
-  process.emitWarning(message, { type: 'FencepostWarning', code: 'UNKNOWN_OPTION' });
+function unknownOption(name: string, readers: Readers, where: string): FencepostError {
+  const known = Object.keys(readers);
+  const meant = known.find((each) => each.toLowerCase() === name.toLowerCase());
+  const advice = meant === undefined ? `its options are ${known.join(', ')}` : `write '${meant}'`;
+  return badOption(`${where} has no option '${name}': ${advice}`);
 }
 
 export function readObject(value: unknown, what: string): object {

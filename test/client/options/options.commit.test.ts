@@ -2,7 +2,7 @@ import { once } from 'node:events';
 import { type AddressInfo, connect, createServer, type Server, type Socket } from 'node:net';
 import { join } from 'node:path';
 import { Cluster, Redis } from 'ioredis';
-import { afterAll, beforeAll, describe, expect, onTestFinished, test, vi } from 'vitest';
+import { afterAll, beforeAll, describe, expect, onTestFinished, test } from 'vitest';
 import { clientOptions } from '../../../src/cli/connection-options.ts';
 import { redisServerOf } from '../../../src/cli/operate/redis-servers.ts';
 import { isRepeatable, keyPositionsOf, mayBlock } from '../../../src/client/command-keys.ts';
@@ -201,16 +201,16 @@ test('methods reject values of the wrong type before they send anything', async 
   expect(await client.call('KHISTORY', 'wrong')).toEqual([]);
 });
 
-test('an unknown option causes one warning, but those of an ioredis cause none', async () => {
-  const warn = vi.spyOn(process, 'emitWarning').mockImplementation(() => {});
-  onTestFinished(() => warn.mockRestore());
-  open(openRedis({ maxRetriesPerRequest: 3 }));
-  const client = open({ url, keyprefix: 'a:' });
-  for (const name of ['w1', 'w2']) await client.acquire(name, untyped({ ttlMs, wait: 5 }));
-  expect(warn.mock.calls.map(([message]) => message)).toEqual([
-    "FencepostClient ignores the unknown option 'keyprefix'",
-    "acquire ignores the unknown option 'wait'",
-  ]);
+test('an unknown option is refused, unless an ioredis connection has it', async () => {
+  const client = open(openRedis({ maxRetriesPerRequest: 3 }));
+  expect(() => open({ url, keyprefix: 'a:' })).toThrow("no option 'keyprefix': write 'keyPrefix'");
+  expect(() => open({ nodes: [{ hots: 'db-1' }] })).toThrow("nodes has no option 'hots'");
+  await expect(client.acquire('unknown', untyped({ ttlMs, wait: 5 }))).rejects.toMatchObject({
+    code: 'BAD_OPTION',
+    message: expect.stringMatching(/^acquire has no option 'wait': its options are .*waitMs/),
+  });
+  expect(await client.call('KHISTORY', 'unknown')).toEqual([]);
+  await client.acquire('unknown', untyped({ ttlMs, wait: undefined, retries: null }));
 });
 
 describe('keyPrefix', () => {
