@@ -1,8 +1,9 @@
 import { createRoute, z } from '@hono/zod-openapi';
 import { type FindingField, type FindingGroup, findingFieldList } from '../base/finding-fields.ts';
 import { findDoctorReport } from '../inspection/doctor-report.ts';
+import { checkFields } from './fields.ts';
 import { problemOf, respond } from './problem.ts';
-import { exactBytes, json } from './schemas.ts';
+import { exactBytes, json, query } from './schemas.ts';
 import type { App } from './types.ts';
 
 const schemasByType: Readonly<Record<FindingField['type'], z.ZodType>> = {
@@ -36,6 +37,7 @@ const doctor = createRoute({
   method: 'get',
   path: '/v1/doctor',
   summary: 'Returns the locking bugs of clients, grouped by kind, client and key pattern',
+  request: { query },
   responses: {
     200: {
       description: 'The findings in all databases, for the keys that the user may read',
@@ -46,6 +48,7 @@ const doctor = createRoute({
 });
 
 export function addDoctorRoute(app: App): void {
+  checkFields(app, [doctor]);
   app.openapi(doctor, async (c) => {
     const report = findDoctorReport(await c.var.call('KDOCTOR'));
     return respond(c, Report.parse(report), 200);

@@ -8,10 +8,10 @@ import { changeChannel, EventReader, trackingCommand } from '../inspection/lock-
 import type { Admission } from './admission.ts';
 import type { Connection } from './connection.ts';
 import { checkFields } from './fields.ts';
-import { query } from './locks.ts';
 import { connect } from './login.ts';
 import { findQuery } from './names.ts';
 import { findProblem, Problem, problemOf } from './problem.ts';
+import { query } from './schemas.ts';
 import type { App, Backend } from './types.ts';
 
 /** How often to send a comment, so that proxies keep an idle stream open. */

@@ -2,9 +2,8 @@ import { createRoute, OpenAPIHono, z } from '@hono/zod-openapi';
 import { decodeText, encodeText, isBinary } from '../base/lossless-text.ts';
 import { lockInfoOf } from '../client/lock-info.ts';
 import { addFrequentRoute } from './fields.ts';
-import { query } from './locks.ts';
 import { findProblem, Problem, problemOf, respond } from './problem.ts';
-import { json } from './schemas.ts';
+import { json, query } from './schemas.ts';
 import type { App, Env } from './types.ts';
 
 /*
@@ -34,6 +33,7 @@ const Request = z
       .union([z.literal(0), z.literal(1)])
       .default(1)
       .openapi({ description: '0: ephemeral, 1: persistent' }),
+    consistency: z.int().optional().openapi({ description: 'From older clients; has no effect' }),
   })
   .openapi('KahunaRequest');
 
@@ -117,6 +117,8 @@ export function addKahunaRoutes(app: App, unixMs: () => number): void {
     addFrequentRoute(kahuna, route, async (c) => {
       const { resource, owner, lockId, expiresMs, durability } = c.req.valid('json');
       const encoded = owner ?? lockId ?? '';
+      if (lockId && lockId !== encoded)
+        throw new Problem(400, 'owner and lockId differ; send only one of them');
       if (encoded === '' && name !== 'get-info') throw new Problem(400, 'the owner is missing');
       const result = await action({
         call: c.get('call'),

@@ -9,6 +9,11 @@ export const exactBytes = z
   .optional()
   .openapi({ description: "The exact bytes, only if they aren't UTF-8" });
 
+/** `connect` selects the database. */
+export const query = z.object({
+  db: z.coerce.number().int().min(0).max(15).optional().openapi({ description: 'The database' }),
+});
+
 export function json<Schema extends ZodType>(schema: Schema) {
   return { 'application/json': { schema } };
 }

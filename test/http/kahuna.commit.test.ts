@@ -77,12 +77,14 @@ test('invalid input has the type 100', async () => {
   expect(await call('get-info', [])).toMatchObject({ type: 100 });
 });
 
-test('invalid input is explained, and unknown fields are ignored', async () => {
+test("invalid input is explained, and Kahuna's own fields are accepted", async () => {
   const lock = { resource: 'e', owner, expiresMs: 60_000 };
   const detailOf = async (body: object) =>
     Reflect.get(Object(await call('try-lock', body)), 'detail');
   expect(await detailOf({ ...lock, owner: 'worker-1' })).toMatch(/^owner: .*base64/);
   expect(await detailOf({ ...lock, db: 1 })).toMatch(/use the query parameter 'db'/);
+  expect(await detailOf({ ...lock, waitMs: 5 })).toMatch(/'waitMs' has no effect/);
+  expect(await detailOf({ ...lock, lockId: 'b3RoZXI=' })).toMatch(/owner and lockId differ/);
   expect(await call('try-lock', { ...lock, consistency: 1 })).toMatchObject({ type: 0 });
 });
 
