@@ -12,6 +12,7 @@ import {
 } from '../client/options/settings.ts';
 import { Config, readSettings } from '../config/config.ts';
 import { chosenSettings, variableOf } from '../config/config-table.ts';
+import { refuseMisspeltVariables } from '../config/misspelt-variables.ts';
 import { parseTlsFiles } from '../config/pem-files.ts';
 import { forFlag } from '../config/secret-files.ts';
 import { findVariable } from '../config/service-links.ts';
@@ -133,6 +134,11 @@ function parseDatabase(text: string): number {
   throw new InvalidArgumentError('It must be a number.');
 }
 
+/** If one of these is misspelt, a command would succeed on the default server. */
+const addressVariables = ['FENCEPOST_NODES', 'FENCEPOST_HOST', 'FENCEPOST_PORT'].map(
+  (name) => [name, name] as const,
+);
+
 const tlsVariable = 'FENCEPOST_TLS';
 
 export interface TlsFlags {
@@ -171,6 +177,7 @@ export function clientOptions(
   const listed = listedNodes(flags);
   const hasAddress = listed.length > 0 || Boolean(host || port);
   const nodes = hasAddress ? listed : splitNodes(nodesVariable);
+  if (!hasAddress && nodes.length === 0) refuseMisspeltVariables(process.env, addressVariables);
   const urls = nodes.filter((node) => node.includes('://')).map(parseRedisUrl);
   const withPort = (node: string) =>
     /(^|:)\d+(\/\d+)?$|:\/\//.test(node) ? node : `${node}:${ownPort(flags)}`;

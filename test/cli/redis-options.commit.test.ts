@@ -265,6 +265,12 @@ test('a refused default address names the other addresses at hand', () => {
   expect([hintOf(7301), hintOf(7379).includes(password)]).toEqual(['', false]);
 });
 
+test('a misspelt variable keeps a command from using the default server', async () => {
+  const env = { FENCEPOST_NODE: '127.0.0.1:1', FENCEPOST_PORT: '1' };
+  const stderr = expect.stringContaining('FENCEPOST_NODE: write FENCEPOST_NODES');
+  expect(await runMain(['lock', 'x'], { env })).toMatchObject({ code: 64, stderr });
+});
+
 function fileOf(content: string): string {
   const folder = mkdtempSync(join(tmpdir(), 'fencepost-test-'));
   onTestFinished(() => rmSync(folder, { recursive: true }));

@@ -6,12 +6,7 @@ import { join } from 'node:path';
 import { describe, expect, test } from 'vitest';
 import { exitCodes } from '../../src/cli/exit-codes.ts';
 import { checkSetting } from '../../src/config/check-setting.ts';
-import {
-  Config,
-  readSettings,
-  type SettingSources,
-  unknownVariables,
-} from '../../src/config/config.ts';
+import { Config, readSettings, type SettingSources } from '../../src/config/config.ts';
 import { rewriteConfig } from '../../src/config/config-file.ts';
 import {
   chosenSettings,
@@ -66,7 +61,6 @@ describe('the settings table', () => {
       const environment = { [`FENCEPOST_${flag.toUpperCase().replaceAll('-', '_')}`]: value };
       expect(read({ flags: { [flag]: value } }).match([name])).toEqual([[name, value]]);
       expect(read({ environment }).match([name])).toEqual([[name, value]]);
-      expect(unknownVariables(environment)).toEqual([]);
     }
   });
 
@@ -362,10 +356,5 @@ describe('CONFIG GET and SET', () => {
     expect(config.match(['dir'])).toEqual([['dir', bytes]]);
     config.set([['requirepass', bytes]]);
     expect(config.text('requirepass')).toBe('/dätä');
-  });
-
-  test('an unknown FENCEPOST_ variable is reported', () => {
-    const environment = { FENCEPOST_REQUIRE_PASS: 'x', FENCEPOST_PORT: '1', PATH: '/bin' };
-    expect(unknownVariables(environment)).toEqual(['FENCEPOST_REQUIRE_PASS']);
   });
 });

@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest';
-import { readSettings, unknownVariables } from '../../src/config/config.ts';
+import { readSettings } from '../../src/config/config.ts';
 import { chosenSettings } from '../../src/config/config-table.ts';
 
 /** Returns the variables that the kubelet derives from a service with one named port. */
@@ -28,11 +28,10 @@ test.each(['10.96.0.7', 'fd00::7'])('services at %s set nothing, without a warni
   const names = chosenSettings.map(({ flag }) => `fencepost-${flag.replace(/-port$/, '')}`);
   for (const service of ['fencepost', 'fencepost-1', ...names]) {
     expect(read(linksOf(service, host)), service).toEqual(new Map());
-    expect(unknownVariables(linksOf(service, host)), service).toEqual([]);
   }
 });
 
 test('other invalid ports and unknown variables are still reported', () => {
   expect(() => read({ FENCEPOST_PORT: 'redis://host:7379' })).toThrow('FENCEPOST_PORT');
-  expect(unknownVariables({ FENCEPOST_HTPP_PORT: '8379' })).toEqual(['FENCEPOST_HTPP_PORT']);
+  expect(() => read({ FENCEPOST_HTPP_PORT: '8379' })).toThrow('FENCEPOST_HTPP_PORT');
 });

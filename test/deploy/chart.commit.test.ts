@@ -5,8 +5,8 @@ import { join } from 'node:path';
 import { promisify } from 'node:util';
 import { describe, expect, onTestFinished, test } from 'vitest';
 import { parseAllDocuments } from 'yaml';
-import { Config, readSettings, unknownVariables } from '../../src/config/config.ts';
-import { chosenSettings } from '../../src/config/config-table.ts';
+import { Config, readSettings } from '../../src/config/config.ts';
+import { chosenSettings, variableOf } from '../../src/config/config-table.ts';
 import { splitPatterns } from '../../src/config/key-patterns.ts';
 import { fencepostVersion } from '../../src/telemetry/version.ts';
 import { fencepostCommand } from '../harness/product.ts';
@@ -35,7 +35,11 @@ function configOf(values: object): Config {
       found === '$$' ? '$' : 'shop',
     );
   }
-  expect(unknownVariables(environment)).toEqual([]);
+  const known = chosenSettings.map(variableOf);
+  const own = Object.keys(environment).filter((name) => name.startsWith('FENCEPOST_'));
+  expect(
+    own.filter((name) => !known.includes(name) && !/_(NODES|TLS|CACERT|CERT|KEY)$/.test(name)),
+  ).toEqual([]);
   return new Config(readSettings({ flags: {}, environment, readFile: () => 'password' }));
 }
 

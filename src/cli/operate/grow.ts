@@ -2,6 +2,7 @@ import fs from 'node:fs';
 import { pino } from 'pino';
 import { FencepostError } from '../../base/errors.ts';
 import { clusterSettings } from '../../config/config.ts';
+import { refuseMisspeltSettings } from '../../config/misspelt-variables.ts';
 import { grow } from '../../recovery/grow.ts';
 import { openCertificates, peerTls } from '../../server/tls.ts';
 import { folders } from '../../store/recover.ts';
@@ -10,6 +11,7 @@ import type { Output } from '../output.ts';
 
 /** `fencepost grow`: makes a stopped single node the first node of a cluster. */
 export async function growNode(flags: Texts, output: Output): Promise<void> {
+  refuseMisspeltSettings(process.env);
   const config = ownSettings(flags);
   const certificates = openCertificates(config, pino({ enabled: false }));
   // They don't have to be reloaded.

@@ -2,6 +2,7 @@ import fs from 'node:fs';
 import { FencepostError } from '../../base/errors.ts';
 import { recoveryNotice } from '../../base/recovery-text.ts';
 import { clusterSettings } from '../../config/config.ts';
+import { refuseMisspeltSettings } from '../../config/misspelt-variables.ts';
 import { checkRestore, readBackup, restore } from '../../recovery/restore.ts';
 import { createUsers } from '../../server/users.ts';
 import { ownSettings, type Texts } from '../connection-options.ts';
@@ -18,6 +19,7 @@ export async function restoreBackup(
   output: Output,
 ): Promise<void> {
   const readFile = (file: string): Buffer => fs.readFileSync(file);
+  refuseMisspeltSettings(process.env);
   const config = ownSettings(flags);
   const { nodeId, peers } = clusterSettings(config, readFile);
   // Several nodes with a restored folder would be separate clusters that grant the same locks.
