@@ -33,8 +33,8 @@ export async function runKahunaAction(
   flags: KahunaFlags,
 ): Promise<number> {
   const name = readName(nameArgument, flags.quotedInput);
-  // An unset variable must not stand for the remembered owner.
-  if (flags.owner === '') throw new FencepostError('BAD_OPTION', '--owner is empty');
+  if (flags.json && flags.format === 'console')
+    throw new FencepostError('BAD_OPTION', '--json contradicts --format console: remove one');
   const owner =
     flags.owner === undefined ? undefined : readArgument(flags.owner, flags.quotedInput);
   const connection = clientOptions(flags);
@@ -110,7 +110,7 @@ async function unlock(request: Request): Promise<number> {
   const { owner, token } = lease;
   const isReleased = (await change(request, lease, ['KUNLOCK'])) === 1;
   try {
-    remembered.remove(owner, token, isReleased ? 'released' : 'expired');
+    remembered.remove(owner, token);
   } catch (failure) {
     writeError(`can't forget the owner: ${messageOf(failure)}`);
   }

@@ -1,83 +1,86 @@
 import { execFileSync } from 'node:child_process';
-import { existsSync, readFileSync } from 'node:fs';
-import { hostname } from 'node:os';
+import { existsSync, readFileSync, readlinkSync } from 'node:fs';
 
-/** The processes that have started a command. Two commands of one script have some in common. */
+/** The processes that have started this command. */
 export interface Callers {
-  /** The parent first. Each has the form `pid start host`, because process ids are used again. */
+  /**
+   * This process, the subshells and wrappers above it, and at last their script. Each has the form
+   * `pid-start`, because process ids are used again.
+   */
   readonly processes: readonly string[];
-  /** The id of the session, as for `setsid`; empty if the system doesn't reveal it. */
+  /** Separates the jobs of one parent, such as cron. Empty if the system doesn't reveal it. */
   readonly session: string;
 }
 
+/** @throws Error if a process can't be read */
 export function readCallers(): Callers {
-  const processes: string[] = [];
-  let found = findProcess(process.ppid);
-  while (found !== undefined && !processes.includes(found.identity)) {
-    processes.push(found.identity);
-    found = findProcess(found.parent);
+  const own = readProcess(process.pid);
+  const processes = [`${process.pid}-${own.start}`];
+  // A script outside this container has the id 0.
+  for (let pid = process.ppid; pid > 0; ) {
+    const { start, parent, isSubshell, words } = readProcess(pid);
+    processes.push(`${pid}-${start}`);
+    if (!isSubshell && !isWrapper(words)) break;
+    pid = parent;
   }
-  return { processes, session: findProcess(process.pid)?.session ?? '' };
+  return { processes, session: own.session };
 }
 
-/** Returns how many parents of `own` are not among those of `other`. */
-export function distanceBetween(own: Callers, other: Callers): number {
-  const at = own.processes.findIndex((each) => other.processes.includes(each));
-  return at === -1 ? own.processes.length : at;
+/** Returns whether one of `Callers.processes` on this machine has certainly exited. */
+export function hasExited(identity: string): boolean {
+  try {
+    process.kill(Number.parseInt(identity, 10), 0);
+    return false;
+  } catch (failure) {
+    return failure instanceof Error && 'code' in failure && failure.code === 'ESRCH';
+  }
 }
 
-/** Like `distanceBetween`, but the same parent, or else the same session, breaks a tie. */
-export function fineDistanceBetween(own: Callers, other: Callers): number {
-  if (own.processes.length > 0 && own.processes[0] === other.processes[0]) return 0;
-  return 2 * distanceBetween(own, other) + (own.session === other.session ? 1 : 2);
-}
-
-/** Returns whether one of `Callers.processes` may still run. One on another machine may. */
-export function mayBeRunning(identity: string): boolean {
-  if (!identity.endsWith(` ${hostname()}`)) return true;
-  return findProcess(Number.parseInt(identity, 10))?.identity === identity;
+/** A program such as `timeout` has this command's arguments at the end of its own. */
+function isWrapper(words: readonly string[]): boolean {
+  const args = process.argv.slice(2);
+  return words.slice(-args.length).join('\0') === args.join('\0');
 }
 
 interface Process {
-  readonly identity: string;
+  readonly start: string;
   readonly parent: number;
   readonly session: string;
+  /** Whether it is a fork of a shell. The forks of other programs are usually separate workers. */
+  readonly isSubshell: boolean;
+  /** Its arguments, if the system reveals where each one ends. */
+  readonly words: readonly string[];
 }
 
-function findProcess(pid: number): Process | undefined {
-  if (!(pid > 0)) return undefined;
-  try {
-    const { state, parent, start, session } = readProcess(pid);
-    // A zombie has exited.
-    if (state.startsWith('Z')) return undefined;
-    return { identity: `${pid} ${start} ${hostname()}`, parent: Number(parent), session };
-  } catch {
-    return undefined;
-  }
-}
+const shellPath = /(sh|busybox)[\d.-]*( \(deleted\))?$/;
 
-/** @throws Error if there is no such process */
-function readProcess(pid: number) {
+/** PF_FORKNOEXEC of Linux, and its opposite P_EXEC of macOS and the BSDs. */
+const processFlags = { onlyForked: 0x40, executed: 0x4000 } as const;
+
+function readProcess(pid: number): Process {
   if (existsSync('/proc/self/stat')) {
     // The fields of proc_pid_stat(5), from the third one on. The name may contain anything.
     const stat = readFileSync(`/proc/${pid}/stat`, 'latin1');
     const fields = stat.slice(stat.lastIndexOf(')') + 2).split(' ');
-    const [state = '', parent, , session = ''] = fields;
-    return { state, parent, session, start: fields[19] };
+    const [, parent, , session = '', , , flags] = fields;
+    // The program of another user can't be read.
+    const program = existsSync(`/proc/${pid}/exe`) ? readlinkSync(`/proc/${pid}/exe`) : '';
+    const isSubshell = (Number(flags) & processFlags.onlyForked) !== 0 && shellPath.test(program);
+    const words = readFileSync(`/proc/${pid}/cmdline`, 'utf8').split('\0').slice(0, -1);
+    return { start: fields[19] ?? '', parent: Number(parent), session, isSubshell, words };
   }
-  if (process.platform === 'win32') {
-    process.kill(pid, 0);
-    return { state: '', parent: '0', session: '', start: '' };
-  }
-  const line = execFileSync(
-    'ps',
-    ['-o', 'state=', '-o', 'ppid=', '-o', 'lstart=', '-p', `${pid}`],
-    {
-      encoding: 'utf8',
-      stdio: ['ignore', 'pipe', 'ignore'],
-      env: { ...process.env, LC_ALL: 'C', TZ: 'UTC' },
-    },
-  );
-  const [state = '', parent, ...start] = line.trim().split(/\s+/);
-  return { state, parent, session: '', start: start.join('-') };
+  if (process.platform === 'win32')
+    return { start: '', parent: 0, session: '', isSubshell: false, words: [] };
+  const columns = ['ppid', 'flags', 'lstart', 'comm'].flatMap((name) => ['-o', `${name}=`]);
+  const line = execFileSync('ps', [...columns, '-p', `${pid}`], {
+    encoding: 'utf8',
+    stdio: ['ignore', 'pipe', 'ignore'],
+    env: { ...process.env, LC_ALL: 'C', TZ: 'UTC' },
+  }).trim();
+  const [parent, flags = '', ...rest] = line.split(/\s+/);
+  const isFork = (Number.parseInt(flags, 16) & processFlags.executed) === 0;
+  const isSubshell = isFork && shellPath.test(line);
+  // `lstart` has five words.
+  const start = rest.slice(0, 5).join('-');
+  return { start, parent: Number(parent), session: '', isSubshell, words: [] };
 }

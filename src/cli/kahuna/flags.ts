@@ -35,10 +35,19 @@ export function addKahunaFlags(program: Command, exit: (code: number) => void): 
     const others = options.filter((other) => other.option !== option);
     program.addOption(option.conflicts(others.map((other) => other.option.attributeName())));
   }
+  const withoutTtl = ['getLock', 'unlock', 'unlockLock'];
   withClientOptions(program)
     .option('--owner <owner>', 'default: a random one, or the one that --lock has remembered')
-    .option('--expires <ms>', 'the time to live (default for --lock: 30000)', parseExpires)
-    .option('--wait <duration>', 'how long --lock waits while others hold the lock', parseDuration)
+    .addOption(
+      new Option('--expires <ms>', 'the time to live (default for --lock: 30000)')
+        .argParser(parseExpires)
+        .conflicts(withoutTtl),
+    )
+    .addOption(
+      new Option('--wait <duration>', 'how long --lock waits while others hold the lock')
+        .argParser(parseDuration)
+        .conflicts([...withoutTtl, 'extendLock']),
+    )
     .addOption(new Option('--format <format>', 'the output format').choices(['console', 'json']))
     .addOption(quotedInputOption())
     .action(async (flags: KahunaFlags) => {

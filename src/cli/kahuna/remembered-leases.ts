@@ -1,14 +1,13 @@
 import { createHash, randomUUID } from 'node:crypto';
 import fs from 'node:fs';
-import { homedir } from 'node:os';
+import { homedir, hostname } from 'node:os';
 import path from 'node:path';
 import { FencepostError, messageOf } from '../../base/errors.ts';
 import { displayText } from '../../base/lossless-text.ts';
 import { quoted } from '../../client/errors.ts';
 import type { Settings } from '../../client/options/settings.ts';
 import { replaceFile } from '../../store/replace-file.ts';
-import { type Callers, distanceBetween, mayBeRunning, readCallers } from './callers.ts';
-import { findRecord, LeaseTraces, type TraceKind } from './lease-traces.ts';
+import { hasExited, readCallers } from './callers.ts';
 
 /** A lease that `--lock` has acquired, and that no `--unlock` has ended yet. */
 export interface RememberedLease {
@@ -18,9 +17,7 @@ export interface RememberedLease {
   readonly isOwnerChosen: boolean;
 }
 
-interface Entry extends RememberedLease, Callers {
-  /** When `--lock` started. Another one can be refused before this entry is written. */
-  readonly atMs: number;
+interface Entry extends RememberedLease {
   readonly file: string;
 }
 
@@ -28,34 +25,32 @@ interface Entry extends RememberedLease, Callers {
 const entryCountMax = 100;
 
 /**
- * The leases of one user on one lock, so that `--unlock` needs no owner.
+ * The leases of the calling script on one lock, so that `--unlock` needs no owner. Each script has
+ * a folder, and no command reads that of another script.
  *
- * Each lease has its own file, which stays after its expiry. If a new lease replaced it, a script
- * that has outlived its lease would find the owner of the next run, and release that one's lock.
+ * The subshells of a script may compete for the lock. So each lease has its own file, which stays
+ * after its expiry, and a failed `--lock` leaves a file too.
  */
 export class RememberedLeases {
   readonly #name: string;
-  readonly #folder = stateFolder();
-  readonly #prefix: string;
-  readonly #traces: LeaseTraces;
+  readonly #lock: string;
+  readonly #root = stateFolder();
 
   constructor(name: string, { addresses, loginOf }: Settings) {
     const { username = 'default', database = 0 } = loginOf(addresses[0] ?? '');
-    const key = JSON.stringify([addresses.toSorted(), username, database, name]);
     this.#name = name;
-    this.#prefix = `${createHash('sha256').update(key).digest('hex').slice(0, 32)}-`;
-    this.#traces = new LeaseTraces({ folder: this.#folder, prefix: this.#prefix });
+    this.#lock = JSON.stringify([addresses.toSorted(), username, database, name]);
   }
 
   /** @throws Error if the file can't be written */
   add(lease: RememberedLease): void {
-    fs.mkdirSync(this.#folder, { recursive: true, mode: 0o700 });
-    const earlier = this.#read();
-    const file = path.join(this.#folder, `${this.#prefix}${randomUUID()}.json`);
-    const callers = readCallers();
-    const atMs = performance.timeOrigin;
-    replaceFile(file, JSON.stringify({ ...lease, ...callers, atMs }), { mode: 0o600 });
-    this.#traces.removeOwn(callers);
+    const prefix = this.#createPlace();
+    const earlier = readEntries(prefix);
+    replaceFile(`${prefix}${randomUUID()}.json`, JSON.stringify(lease), { mode: 0o600 });
+    // A script that has retried its --lock has the lease now.
+    const refusal = fs.statSync(`${prefix}refused`, { throwIfNoEntry: false });
+    if (refusal !== undefined && refusal.mtimeMs < performance.timeOrigin)
+      fs.rmSync(`${prefix}refused`, { force: true });
     // An owner that locks again has the same lease.
     const isSame = ({ owner, token }: Entry) => owner === lease.owner && token === lease.token;
     const others = earlier.filter((entry) => !isSame(entry));
@@ -66,76 +61,64 @@ export class RememberedLeases {
 
   /** Records that `--lock` has failed. @throws Error if the file can't be written */
   addRefusal(): void {
-    fs.mkdirSync(this.#folder, { recursive: true, mode: 0o700 });
-    this.#traces.add('refused');
+    replaceFile(`${this.#createPlace()}refused`, '', { mode: 0o600 });
   }
 
   /**
    * Returns the lease of the script that runs this command.
    *
-   * @throws FencepostError unless it is clear which one that is
+   * @throws FencepostError unless that script has exactly one
    */
   getOwn(): RememberedLease {
-    const entries = this.#readOrRefuse(() => this.#read());
-    const callers = readCallers();
-    const distanceOf = (entry: Entry) => distanceBetween(callers, entry);
-    const [nearest, next] = entries.toSorted((a, b) => distanceOf(a) - distanceOf(b));
-    if (nearest === undefined) throw this.#refusal('--lock has remembered no owner');
-    const isClear =
-      next === undefined ||
-      (distanceOf(nearest) < distanceOf(next) && nearest.session === callers.session);
-    if (!isClear) {
+    try {
+      const prefix = this.#findPlace();
+      const entries = readEntries(prefix);
+      const [only, second] = entries;
+      if (only === undefined) throw new Error('no --lock of this script has remembered an owner');
+      if (fs.existsSync(`${prefix}refused`)) throw new Error('a --lock of this script has failed');
+      if (second === undefined) return only;
       const owners = entries.slice(-3).map(({ owner }) => displayText(owner));
-      const count = `${entries.length} runs of --lock have had no --unlock`;
-      throw this.#refusal(`${count}, the latest ones with the owners ${owners.join(', ')}`);
+      const count = `${entries.length} runs of --lock in this script have had no --unlock`;
+      throw new Error(`${count}, the latest ones with the owners ${owners.join(', ')}`);
+    } catch (failure) {
+      const problem = `add --owner for lock ${quoted(this.#name)}: ${messageOf(failure)}`;
+      throw new FencepostError('BAD_OPTION', problem);
     }
-    // This script may have failed to get the lock, or have released it already.
-    const shared = nearest.processes.findIndex((each) => callers.processes.includes(each));
-    if (nearest.processes.slice(0, shared === -1 ? undefined : shared).some(mayBeRunning)) {
-      throw this.#refusal('the remembered owner belongs to another script that is still running');
-    }
-    const ambiguity = this.#readOrRefuse(() => this.#traces.findAmbiguity(callers, nearest));
-    if (ambiguity !== undefined) throw this.#refusal(ambiguity);
-    return nearest;
   }
 
   /** Forgets a lease. Without a token, that is the oldest one of the owner. */
-  remove(owner: string, token: number | undefined, kind: TraceKind): void {
-    const entry = this.#read().find(
+  remove(owner: string, token: number | undefined): void {
+    const entry = readEntries(this.#findPlace()).find(
       (each) => each.owner === owner && each.token === (token ?? each.token),
     );
-    if (entry === undefined) return;
-    this.#traces.add(kind);
-    fs.rmSync(entry.file, { force: true });
+    if (entry !== undefined) fs.rmSync(entry.file, { force: true });
   }
 
-  /** Returns the oldest lease first. */
-  #read(): readonly Entry[] {
-    const folder = fs.statSync(this.#folder, { throwIfNoEntry: false });
-    if (folder === undefined) return [];
+  /**
+   * Returns the start of the paths of this script's files for the lock. A shell can replace itself
+   * with its last command, so the nearest process that has a folder is the script.
+   */
+  #findPlace(): string {
+    const root = fs.statSync(this.#root, { throwIfNoEntry: false });
     // Another user could make this one release any lock.
     const uid = process.getuid?.();
-    if (uid !== undefined && (folder.uid !== uid || (folder.mode & 0o022) !== 0)) {
-      throw new Error(`other users can write to ${this.#folder}`);
+    if (root && uid !== undefined && (root.uid !== uid || (root.mode & 0o022) !== 0)) {
+      throw new Error(`other users can write to ${this.#root}`);
     }
-    return fs
-      .readdirSync(this.#folder)
-      .filter((name) => name.startsWith(this.#prefix))
-      .flatMap((name) => findEntry(path.join(this.#folder, name)) ?? [])
-      .sort((a, b) => a.token - b.token);
+    const { processes, session } = readCallers();
+    const folders = processes.map((each) => path.join(this.#root, hashOf(hostname()), each));
+    const folder = folders.find((each) => fs.existsSync(each)) ?? folders.at(-1) ?? '';
+    return path.join(folder, `${hashOf(session + this.#lock)}-`);
   }
 
-  #readOrRefuse<Result>(read: () => Result): Result {
-    try {
-      return read();
-    } catch (failure) {
-      throw this.#refusal(`can't read the remembered owners: ${messageOf(failure)}`);
-    }
-  }
-
-  #refusal(reason: string): FencepostError {
-    const problem = `add --owner for lock ${quoted(this.#name)}: ${reason}`;
-    return new FencepostError('BAD_OPTION', problem);
+  /** Also deletes the folders of the scripts that have exited. */
+  #createPlace(): string {
+    const prefix = this.#findPlace();
+    fs.mkdirSync(path.dirname(prefix), { recursive: true, mode: 0o700 });
+    const machine = path.dirname(path.dirname(prefix));
+    for (const name of fs.readdirSync(machine).filter(hasExited))
+      fs.rmSync(path.join(machine, name), { recursive: true, force: true });
+    return prefix;
   }
 }
 
@@ -145,9 +128,30 @@ function stateFolder(): string {
   return path.join(base, 'fencepost', 'owners');
 }
 
+function hashOf(text: string): string {
+  return createHash('sha256').update(text).digest('hex').slice(0, 32);
+}
+
+/** Returns the oldest lease first. */
+function readEntries(prefix: string): readonly Entry[] {
+  const folder = path.dirname(prefix);
+  return (fs.existsSync(folder) ? fs.readdirSync(folder) : [])
+    .map((name) => path.join(folder, name))
+    .filter((file) => file.startsWith(prefix) && file.endsWith('.json'))
+    .flatMap((file) => findEntry(file) ?? [])
+    .sort((a, b) => a.token - b.token);
+}
+
+/** @throws Error if the file is damaged: skipping it could leave only another subshell's lease */
 function findEntry(file: string): Entry | undefined {
-  return findRecord<Entry>(
-    file,
-    ({ owner, token }) => typeof owner === 'string' && Number.isSafeInteger(token),
-  );
+  try {
+    const lease = JSON.parse(fs.readFileSync(file, 'utf8'));
+    if (typeof lease?.owner === 'string' && Number.isSafeInteger(lease.token))
+      return { ...lease, file };
+  } catch (failure) {
+    // Another run has just removed it.
+    if (!fs.existsSync(file)) return undefined;
+    if (!(failure instanceof SyntaxError)) throw failure;
+  }
+  throw new Error(`${file} is damaged; delete it`);
 }

@@ -38,10 +38,10 @@ afterEach(() => rmSync(stateHome, { recursive: true }));
 const run = (line: string) => runFencepost(line.split(' '), { env });
 
 /** Runs a script in a session of its own, and returns its exit code. `f` stands for `fencepost`. */
-async function runShell(script: string): Promise<number> {
+async function runShell(script: string, shell = 'sh'): Promise<number> {
   const prelude = 'node=$0 program=$1; f() { "$node" "$program" "$@"; }';
   const args = ['-c', `${prelude}; ${script}; exit $?`, process.execPath, fencepostCommand];
-  const child = spawn('sh', args, {
+  const child = spawn(shell, args, {
     env: { ...process.env, ...env },
     detached: true,
     stdio: 'ignore',
@@ -50,6 +50,9 @@ async function runShell(script: string): Promise<number> {
 }
 
 const runStep = (line: string) => runShell(`f ${line}`);
+
+const records = () =>
+  readdirSync(folder, { recursive: true, encoding: 'utf8' }).filter((name) => /json$/.test(name));
 
 const expire = () => client.call('DEL', 'job');
 
@@ -77,7 +80,7 @@ test("the flags print Kahuna's lines, and remember the owner for this user only"
   const locked = await run('--lock job --expires 60000');
   const { token, owner } = (await client.get('job')) ?? {};
   expect(locked).toEqual({ code: 0, stdout: `f${token} acquired ${owner}\n`, stderr: '' });
-  const paths = [folder, ...readdirSync(folder).map((file) => join(folder, file))];
+  const paths = [folder, ...records().map((file) => join(folder, file))];
   expect(paths.map((path) => statSync(path).mode & 0o777)).toEqual([0o700, 0o600]);
   expect(await runStep('--lock job')).toBe(75);
   expect((await run('--get-lock job')).stdout).toBe(`f${token} ${owner}\n`);
@@ -86,8 +89,7 @@ test("the flags print Kahuna's lines, and remember the owner for this user only"
   expect((await run('--unlock job --db 1')).code).toBe(64);
   expect(await run('--unlock job --owner other')).toMatchObject({ code: 1 });
   expect((await run('--unlock-lock job')).stdout).toBe(`f${token} unlocked\n`);
-  const leases = readdirSync(folder).filter((name) => !name.startsWith('trace-'));
-  expect([await client.get('job'), leases]).toEqual([null, []]);
+  expect([await client.get('job'), records()]).toEqual([null, []]);
 });
 
 test.for([
@@ -97,6 +99,8 @@ test.for([
   ['--lock --format json', 64],
   ['--lock job --format jsno', 64],
   ['--lock job --format json --user nobody', 1],
+  ['--lock job --json --format console', 64],
+  ['--lock job --json --owner=', 64],
   ['lock job --json --ttl 5', 64],
 ] as const)('%s prints "isAcquired":false', async ([line, code]) => {
   await client.call('SET', 'job', 'other');
@@ -128,7 +132,7 @@ test("a script that didn't get the lock doesn't release it", async () => {
   expect(await holder.finish()).toBe(0);
   rmSync(folder, { recursive: true });
   const next = await startScript();
-  expect((await run('--unlock job')).stderr).toContain('another script that is still running');
+  expect((await run('--unlock job')).stderr).toContain('no --lock of this script');
   expect(await ownerOfJob()).toBe(next.owner);
 });
 
@@ -159,31 +163,58 @@ test("a refused job doesn't release the lock of a job whose shell has exited", a
   await runShell(`trap 'f --unlock job' EXIT; [ "$(f ${lockJob} | cat)" = never ]`);
   expect(await ownerOfJob()).toBe(owner);
   expect(await runStep(`--unlock job --owner ${owner}`)).toBe(0);
-  expect([await runStep(lockJob), await runStep('--unlock job')]).toEqual([0, 0]);
 });
 
 test('--unlock asks for --owner if the holder and a refused caller have one parent', async () => {
   await run(lockJob);
   expect(await run(lockJob)).toMatchObject({ code: 75, stdout: 'f0 not acquired\n' });
-  expect((await run('--unlock job')).stderr).toMatch(/add --owner.*whose --lock failed/);
+  expect((await run('--unlock job')).stderr).toMatch(
+    /add --owner.*--lock of this script has failed/,
+  );
 });
 
-test.for([
-  ['one script', async (line: string) => (await run(line)).code],
-  ['separate shells', runStep],
-] as const)("a second --unlock doesn't release a later lease: %s", async ([, step]) => {
-  await step(lockJob);
+test("a second --unlock doesn't release a later lease", async () => {
+  await run(lockJob);
   await expire();
-  expect(await step('--unlock job')).toBe(1);
+  expect((await run('--unlock job')).code).toBe(1);
   await runStep(lockJob);
-  expect(await step('--unlock job')).toBe(64);
+  expect((await run('--unlock job')).code).toBe(64);
   expect(await client.get('job')).not.toBeNull();
 });
 
-test('a script, and steps in separate shells, can lock and unlock repeatedly', async () => {
-  const round = `[ -n "$(f ${lockJob} | cat)" ] && f --unlock job`;
-  expect(await runShell(`${round} && ${round}`)).toBe(0);
-  for (const line of [lockJob, '--unlock job', lockJob, '--unlock job']) {
-    expect(await runStep(line)).toBe(0);
-  }
+test('a step in a separate shell never uses the only record, which may be of another job', async () => {
+  expect(await runStep(lockJob)).toBe(0);
+  for (const line of ['--unlock job', '--extend-lock job --expires 1000'])
+    expect(await runStep(line)).toBe(64);
+  expect((await client.get('job'))?.ttlMs).toBeGreaterThan(60_000);
 });
+
+test("a script doesn't use the record of its parent, or of its child", async () => {
+  const child = (line: string) => `sh -c '"$0" "$1" ${line}; exit $?' "$node" "$program"`;
+  expect(await runShell(`f ${lockJob} && ${child('--unlock job')}`)).toBe(64);
+  await expire();
+  expect(await runShell(`${child(lockJob)} && f --unlock job`)).toBe(64);
+  expect(await client.get('job')).not.toBeNull();
+  // The record of the first script, which has exited, is gone.
+  expect(records()).toHaveLength(1);
+});
+
+test.for([
+  ['sh', `[ -n "$(f ${lockJob} | cat)" ] && f --unlock job && f ${lockJob} && f --unlock job`],
+  ['bash', `(true; (f ${lockJob} | cat; true); true) && echo "$(f --unlock job | cat)"`],
+  ['bash', `f ${lockJob} && exec "$node" "$program" --unlock job`],
+  ['sh', `timeout 100 "$node" "$program" ${lockJob} && f --unlock job`],
+  ['sh', `f ${lockJob} --user nobody || f ${lockJob} && f --unlock job`],
+  ['sh', `j() { f ${lockJob} --wait 100s && f --unlock job; }; j & j && wait $!`],
+] as const)('%s needs no --owner in: %s', async ([shell, script]) => {
+  expect(await runShell(script, shell)).toBe(0);
+  expect([await client.get('job'), records()]).toEqual([null, []]);
+});
+
+test.for(['--unlock job --expires 5000', '--extend-lock job --expires 5000 --wait 1s'])(
+  '%s is refused, because an option would have no effect',
+  async (line) => {
+    const stderr = expect.stringContaining('cannot be used with');
+    expect(await run(line)).toMatchObject({ code: 64, stderr });
+  },
+);
