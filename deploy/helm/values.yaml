@@ -1,10 +1,9 @@
 # docs/operate/kubernetes.md is the guide to this chart.
 
 image:
-  # There is no published image, so build one with deploy/Dockerfile. If this is empty, the pods
-  # use the image `fencepost`, which must already be on their machines.
+  # Required. There is no published image, so build one with deploy/Dockerfile.
   repository: ''
-  # If this is empty, a repository gets the chart's appVersion as its tag.
+  # If this is empty, a repository without a tag gets the chart's appVersion as its tag.
   # A number needs quotes, or --set-string.
   tag: ''
   # If this is empty, Kubernetes chooses by the tag.

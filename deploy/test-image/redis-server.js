@@ -5,6 +5,7 @@
  */
 import { readFileSync, statSync } from 'node:fs';
 import { setTimeout as sleep } from 'node:timers/promises';
+import { FencepostError } from '../../dist/base/errors.js';
 import { quoteText } from '../../dist/base/lossless-text.js';
 import { reportFailure } from '../../dist/cli/exit-codes.js';
 import { serve } from '../../dist/cli/operate/serve.js';
@@ -43,7 +44,8 @@ function flagsOf(args) {
   const values = new Map(parts.flatMap((part) => [...part.values]));
   const hasSocket = parts.some(({ ignored }) => ignored.has('unixsocket'));
   if (hasSocket && values.get('port') === '0' && !Number(values.get('tls-port'))) {
-    console.log('# unixsocket is not supported, and port 0 means a random port; choose a port');
+    const problem = "'unixsocket' is not supported, and 'port 0' would open a random TCP port";
+    throw new FencepostError('BAD_OPTION', `${problem}; choose a port`);
   }
   const flags = [...values].map(([name, value]) => [findSetting(name).flag, value]);
   return { ...Object.fromEntries(flags), config: file };

@@ -114,11 +114,11 @@ describe.skipIf(lacks('helm'))('the chart', () => {
   });
 
   test.each([
-    [{}, 'fencepost'],
-    [{ tag: 'mine' }, 'fencepost:mine'],
-  ])('without a repository, %o gives the image of 0.6.0', (image, name) => {
-    const [{ spec }] = render({ image })('StatefulSet');
-    expect(spec.template.spec.containers[0].image).toBe(name);
+    [{}, 'set image.repository'],
+    [{ tag: 'mine' }, 'set image.repository'],
+    [{ repository: 'fencepost:old', tag: 'new' }, 'already has a tag'],
+  ])('refuses the image %o', (image, problem) => {
+    expect(() => render({ image })).toThrow(problem);
   });
 
   test.each([

@@ -82,11 +82,11 @@ test('the server refuses the options that it refuses in a file', async () => {
   }
 });
 
-test('a file that asks only for a Unix socket gets a warning', async () => {
+test('a file that asks only for a Unix socket is refused', async () => {
   fs.writeFileSync(join(folder, 'redis.conf'), 'port 0\nunixsocket redis.sock\n');
   const server = start('redis.conf');
-  await expect.poll(() => server.output()).toContain('Ready to accept connections');
-  expect(server.output()).toContain('unixsocket is not supported');
+  await expect.poll(() => server.output()).toContain("'unixsocket' is not supported");
+  expect(server.output()).not.toContain('Ready to accept connections');
 });
 
 test('an option gets the warning that a file would get', async () => {
@@ -111,6 +111,7 @@ function start(...args: string[]) {
     PATH: `${folder}:${process.env.PATH}`,
     FENCEPOST_PORT: String(port),
     FENCEPOST_HTTP_PORT: '0',
+    FENCEPOST_DATA: join(folder, 'data'),
     FENCEPOST_PROTECTED_MODE: 'no',
   };
   const child = spawn(join(programs, 'entrypoint.sh'), args, { cwd: folder, env });

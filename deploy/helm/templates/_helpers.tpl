@@ -11,20 +11,14 @@
 {{ .Values.existingSecret | default (include "fencepost.name" .) }}
 {{- end }}
 
-{{/*
-Without a repository, the image is `fencepost` without a tag, as in 0.6.0. A running release
-that has no tag keeps its image, because its registry may have no other.
-*/}}
+{{/* The repository may include its tag or digest. */}}
 {{- define "fencepost.image" -}}
-{{- $set := lookup "apps/v1" "StatefulSet" .Release.Namespace (include "fencepost.name" .) }}
-{{- $current := "" }}
-{{- range dig "spec" "template" "spec" "containers" list $set }}
-  {{- if eq .name "fencepost" }}{{ $current = .image }}{{ end }}
+{{- $repository := required "set image.repository: there is no published image, so build one, as docs/operate/kubernetes.md shows" .Values.image.repository }}
+{{- $hasTag := contains ":" (base $repository) }}
+{{- if and $hasTag .Values.image.tag }}
+  {{- fail "image.repository already has a tag: remove that tag, or image.tag" }}
 {{- end }}
-{{- $repository := .Values.image.repository | default (regexFind "^fencepost(:[^/]*)?$" $current | splitList ":" | first) }}
-{{- $isComplete := or (not $repository) (contains ":" (base $repository)) (eq $repository $current) }}
-{{- $tag := .Values.image.tag | default (ternary "" .Chart.AppVersion $isComplete) }}
-{{- printf "%s:%s" ($repository | default "fencepost") $tag | trimSuffix ":" }}
+{{- $repository }}{{ if not $hasTag }}:{{ .Values.image.tag | default .Chart.AppVersion }}{{ end }}
 {{- end }}
 
 {{/* The value of --tls-cluster. Clients have the same choice as the nodes. */}}
