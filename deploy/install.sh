@@ -2,7 +2,9 @@
 # Installs or updates one node, and waits until it is ready. Never touches /var/lib/fencepost.
 # "fencepost cluster setup" writes this whole folder, so make your changes in the folder above it.
 #
-#   sudo sh install.sh [--no-start | --check]
+#   sudo sh install.sh [--no-start | --check] [--yes]
+#
+# --yes answers the installer's questions. Without it, and without a terminal, they count as refused.
 set -efu
 umask 022
 unset NODE_OPTIONS
@@ -26,17 +28,17 @@ outdated=$etc/.needs-restart
 override='To install anyway, which can stop all locking, first run "sudo systemctl stop fencepost".'
 
 main() {
-  case $* in '' | --no-start | --check) ;; *) fail 'use --no-start, --check or no option' ;; esac
+  read_options "$@"
   check_machine
   if uses_npm; then check_npm; else unpack; fi
   check_edits
-  check_folder "$@"
+  check_folder
   previous=$(readlink -f /opt/fencepost || true)
-  [ "$*" != --check ] || return 0
+  [ "$mode" != --check ] || return 0
   old_port=$(grep -s . $outdated || installed_port)
   was_ready=false
   if is_ready "$http"; then was_ready=true; fi
-  if [ "$*" = --no-start ]; then
+  if [ "$mode" = --no-start ]; then
     if needs_restart && is_running; then mark_outdated; fi
     has_program || install_program
     install_files
@@ -58,6 +60,17 @@ main() {
   fi
   wait_until_ready
   remove_old_releases
+}
+
+read_options() {
+  mode='' yes=false
+  for option; do
+    case $mode:$option in
+      :--no-start | :--check) mode=$option ;;
+      *:--yes) yes=true ;;
+      *) fail 'the options are --yes, and either --no-start or --check' ;;
+    esac
+  done
 }
 
 check_machine() {
@@ -112,7 +125,8 @@ check_edits() {
 }
 
 check_folder() {
-  [ "$*" != --check ] || shift
+  [ "$mode" != --no-start ] || set -- --no-start
+  if $yes; then set -- "$@" --yes; fi
   uses_npm || set -- "$@" --bundled
   has_program || set -- "$@" --new-program "$version"
   if is_running; then set -- "$@" --running; fi

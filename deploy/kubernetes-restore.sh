@@ -5,7 +5,7 @@ set -eu
 usage() {
   cat >&2 <<END
 usage: sh $0 [-y] [-w SECONDS] [-n NAMESPACE] [-c CLAIM] STATEFULSET FILE
-  -y  answer yes to every question
+  -y  answer yes to every question; also --yes
   -w  wait this long for the old leases, and then grant all locks at once. Without -w, the
       restored cluster refuses each new lock until its time to live has passed.
   -n  the namespace, if it isn't the current one
@@ -15,9 +15,12 @@ END
 }
 
 yes=false seconds='' namespace='' claim=''
-while getopts yw:n:c: option; do
+while getopts yw:n:c:-: option; do
+  # An empty value is usually an unset variable, and -n would then mean the current namespace.
+  [ "$option" = y ] || [ -n "${OPTARG-}" ] || usage
   case $option in
     y) yes=true ;;
+    -) [ "$OPTARG" = yes ] || usage; yes=true ;;
     w) seconds=$OPTARG ;;
     n) namespace=$OPTARG ;;
     c) claim=$OPTARG ;;
@@ -37,9 +40,14 @@ field() { kube get statefulset "$name" --show-managed-fields -o "jsonpath=$1"; }
 delete_pod() { kube delete "pod/$pod" "pvc/$pod-data" --ignore-not-found --timeout 2m >/dev/null; }
 in_pod() { kube exec "$pod" -c fencepost -- "$@"; }
 upload() { kube exec -i "$pod" -c fencepost -- sh -c "cat > /upload/$1"; }
-may() { ! kube auth can-i "$@" 2>/dev/null | grep -q '^no'; }
 has_users() { grep -aq '^user ' "$users"; }
 fail() { printf '%s\n' "$1" >&2 && exit 1; }
+
+# A missing right would otherwise show only after the script has begun its changes.
+need_right() {
+  ! kube auth can-i "$@" 2>/dev/null | grep -q '^no' ||
+    fail "Nothing has changed. The restore needs a role that may $1 $2; add that right."
+}
 
 delete_claim() {
   kube delete pvc "data-$name-$1" --ignore-not-found --timeout 5m ||
@@ -110,7 +118,7 @@ choose_users() {
     [ -s "$users" ] || [ "${ready:-0}" = 0 ] ||
       fail "The cluster is running, but its users can't be read. See docs/operate/kubernetes.md#restore-a-backup."
   fi
-  [ -s "$users" ] || [ -z "$record" ] || kube get secret "$record" --ignore-not-found \
+  [ -s "$users" ] || kube get secret "$record" --ignore-not-found \
     -o 'go-template={{with .data.users}}{{base64decode .}}{{end}}' >"$users"
   if has_users; then
     head -n 1 "$users" | sed 's/^# \(.*\)/Keeping \1./'
@@ -119,8 +127,8 @@ choose_users() {
   else
     warning="WARNING: The current users are unknown, so the restore brings back the backup's users, including
 retired passwords. Afterwards, repeat every ACL SETUSER and ACL DELUSER since the backup."
-    printf '%s\n' "$warning" 'To cancel, press Ctrl-C within 15 seconds.' >&2
-    sleep 15
+    printf '%s\n' "$warning" >&2
+    confirm "Restore the backup's users?"
   fi
 }
 
@@ -155,14 +163,13 @@ count=$(($(echo "$peers" | tr , '\n' | wc -l)))
 replicas=$(field '{.spec.replicas}')
 namespace=$(field '{.metadata.namespace}')
 hosts=$(echo "$peers" | sed "s/[0-9]*=//g; s/:[0-9]*//g; s/[$](NAMESPACE)/$namespace/g")
+for verb in get create patch delete; do need_right $verb "secret/$record"; done
+for verb in get patch; do need_right $verb "configmap/$name-members"; done
 folder=$(mktemp -d)
 users=$folder/users warning=''
 outcome='The restore has failed. The cluster and its data are unchanged.'
 trap finish EXIT
 trap 'exit 1' HUP INT TERM
-for verb in get create patch delete; do may $verb "secret/$name.restore" || record=''; done
-[ -n "$record" ] ||
-  echo "WARNING: Your role can't manage secrets, so after an interruption, the current users are lost, and nothing keeps Helm from starting the nodes." >&2
 
 if [ -n "$claim" ]; then
   kube get pvc "$claim" >/dev/null
@@ -185,19 +192,15 @@ delete_pod
 
 echo '2. Stopping the cluster.'
 encoded=$(base64 <"$users")
-[ -z "$record" ] || kube apply --server-side -f - >/dev/null <<END
+kube apply --server-side -f - >/dev/null <<END
 apiVersion: v1
 kind: Secret
 metadata: { name: $record, labels: { app: $name } }
 data: { users: '$(echo "$encoded" | tr -d '\n')' }
 END
 # After a restore, no upgrade may continue a failed installation, which would create a cluster.
-if may get "configmap/$name-members" && may patch "configmap/$name-members"; then
-  members=$(kube get configmap "$name-members" --ignore-not-found -o name)
-  [ -z "$members" ] || kube patch "$members" -p 'data: { creates: "false" }' >/dev/null
-else
-  echo "WARNING: Your role can't patch the ConfigMap $name-members. If the chart's installation has failed, set its key creates to false." >&2
-fi
+members=$(kube get configmap "$name-members" --ignore-not-found -o name)
+[ -z "$members" ] || kube patch "$members" -p 'data: { creates: "false" }' >/dev/null
 outcome='The restore is incomplete, and the cluster is stopped. Run the same command again.'
 kube scale statefulset "$name" --replicas 0
 kube delete pod -l "app=$name" --ignore-not-found --timeout 20m ||
@@ -223,7 +226,7 @@ done
 echo '4. Starting the cluster.'
 kube scale statefulset "$name" --replicas "$count"
 outcome="The backup is restored, but the pods aren't ready yet. Their logs say why."
-[ -z "$record" ] || kube delete secret "$record" >/dev/null
+kube delete secret "$record" >/dev/null
 kube rollout status statefulset "$name" --timeout 10m
 outcome='The backup is restored, and the cluster is ready.'
 forget_scaling

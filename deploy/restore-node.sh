@@ -12,7 +12,7 @@ data=/var/lib/fencepost
 
 main() {
   case $* in
-    inspect | check | empty | restore | 'restore drill' | 'record '*) "$@" ;;
+    inspect | check | 'check --yes' | empty | restore | 'restore drill' | 'record '*) "$@" ;;
     *) fail 'run the commands that "fencepost cluster setup --restore" prints' ;;
   esac
 }
@@ -31,9 +31,9 @@ inspect() {
 # The trial also shows that the clock is plausible.
 check() {
   # restore.sh takes this exit code to mean that the node is unchanged.
-  (sh install.sh --check && check_room) || exit 100
+  (sh install.sh --check "$@" && check_room) || exit 100
   # The operator has already answered the installer's questions.
-  sh install.sh --no-start < /dev/null
+  sh install.sh --no-start --yes
   $is_first || return 0
   rm -rf $data.trial
   restore_to $data.trial --wait 0 --replaces="$(cat replaces)" > /dev/null

@@ -1,6 +1,10 @@
 #!/bin/sh
 # Replaces the data of all nodes with a backup. "fencepost cluster setup --restore" copies this
 # script to the workstation's folder. It can be repeated after an interruption at any step.
+#
+#   sh restore-job/restore.sh [--yes]
+#
+# --yes answers all questions. Without it, and without a terminal, they count as refused.
 # shellcheck disable=SC2029 # The workstation expands the arguments of ssh.
 set -efu
 cd "$(dirname "$0")/.."
@@ -14,6 +18,7 @@ untouched='This run has changed no data, and has stopped no node.'
 refused=100
 
 main() {
+  case $* in '' | --yes) yes=$* ;; *) echo 'The only option is --yes.' >&2; exit 64 ;; esac
   outcome=$untouched
   trap 'echo "$outcome" >&2' EXIT
   trap 'exit 1' HUP INT TERM
@@ -32,7 +37,7 @@ main() {
   touch restore-job/restored
   outcome='The backup is restored, but not all nodes are running. Run the same command again.'
   echo '4. Starting the nodes.'
-  for node in $nodes; do on "$node" install.sh; done
+  for node in $nodes; do on "$node" install.sh "$yes"; done
   trap - EXIT
 }
 
@@ -44,7 +49,7 @@ inspect() {
 }
 
 replace_data() {
-  check data
+  check "data${yes:+-with-yes}"
   ssh "${first#*=}" tee "node-${first%=*}/replaces" < restore-job/replaces > /dev/null
   prepare_nodes
   outcome='The restore is incomplete, and nodes may be stopped. Run the same command again.'
@@ -63,7 +68,7 @@ prepare_nodes() {
     before=$outcome
     changed="${changed:+$changed, }node ${node%=*}"
     outcome=$(describe_changes)
-    on "$node" restore-node.sh check || {
+    on "$node" restore-node.sh check "$yes" || {
       status=$?
       [ $status = $refused ] || exit $status
       outcome=$before
@@ -91,4 +96,4 @@ check() {
 
 on() { ssh -t "${1#*=}" sudo sh "node-${1%=*}/$2" ${3:+"$3"} ${4:+"$4"}; }
 
-main
+main "$@"

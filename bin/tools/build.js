@@ -27,8 +27,11 @@ const starts = {
   guard: ['cli/run/job-processes.ts'],
 };
 
+/** The installer runs this program without the rest of `dist`, so it can't share a chunk. */
+const check = 'cli/setup/machine-check.ts';
+
 // The files directly in `src` are the package's exports, which `tsc` compiles into `dist/library`.
-const modules = filesIn(source).filter((path) => /\/[^.]+\.ts$/.test(path));
+const modules = filesIn(source).filter((path) => /\/[^.]+\.ts$/.test(path) && path !== check);
 const build = await rolldown({
   cwd: root,
   input: Object.fromEntries(modules.map((path) => [path.slice(0, -3), join(source, path)])),
@@ -53,6 +56,11 @@ const { output } = await build.generate({
 });
 const files = new Map(
   output.map((file) => [file.fileName, file.type === 'chunk' ? file.code : String(file.source)]),
+);
+const checkBuild = await rolldown({ cwd: root, input: join(source, check), platform: 'node' });
+files.set(
+  check.replace(/ts$/, 'js'),
+  (await checkBuild.generate({ minify: false })).output[0].code,
 );
 const bundled = output.flatMap((file) => (file.type === 'chunk' ? file.moduleIds : []));
 files.set('LICENSES.txt', noticesOf(bundled));

@@ -16,7 +16,7 @@ case $* in
   auth*) echo "$ALLOWED" ;;
   *secret* | *configmap* | apply*) [ "$ALLOWED" = yes ] ;;
   *FENCEPOST_PEERS*) echo 1=127.0.0.1:17379 ;;
-  *eplicas\}) echo 1 ;;
+  *eplicas\}) echo "${REPLICAS:-1}" ;;
   *' -f -'*) cat >/dev/null ;;
   # A new pod has a new volume.
   wait*) rm -rf "$POD/data" ;;

@@ -11,17 +11,9 @@ import { temporaryFolder } from '../store/temporary-folder.ts';
 
 /* `npm run guests -- kubernetes` runs the script with the real kubectl. */
 
-test(
-  'the restore script waits, and keeps the current users, without requirepass',
-  { tags: 'nightly' },
-  () => expectRestore('yes'),
-);
+const nightly = { tags: 'nightly' };
 
-test('it also works with the role that 0.6.0 needed', { tags: 'nightly' }, () =>
-  expectRestore('no'),
-);
-
-async function expectRestore(mayManageSecrets: 'yes' | 'no') {
+test('the restore script asks, waits, and keeps the current users', nightly, async () => {
   const pod = temporaryFolder();
   const cwd = repositoryFolder();
   fs.mkdirSync(pod);
@@ -42,7 +34,7 @@ async function expectRestore(mayManageSecrets: 'yes' | 'no') {
     ...productEnvironment(),
     PATH: `${pod}:${process.env.PATH}`,
     POD: pod,
-    ALLOWED: mayManageSecrets,
+    ALLOWED: 'yes',
     IMAGE: fencepostCommand,
     FENCEPOST_PORT: `${server.port}`,
     FENCEPOST_REQUIREPASS: 'secret',
@@ -52,14 +44,18 @@ async function expectRestore(mayManageSecrets: 'yes' | 'no') {
       cwd,
       env,
     });
-  const refusal = await restore().catch((failure) => failure);
-  expect(refusal.stderr.includes('WARNING')).toBe(mayManageSecrets === 'no');
-  expect(refusal.stderr).toContain('add -y to agree');
+  await expect(restore()).rejects.toThrow('add -y to agree');
+  await expect(restore('-y', '-n', '')).rejects.toThrow('usage:');
+  env.ALLOWED = 'no';
+  await expect(restore('-y')).rejects.toThrow('a role that may get secret/locks.restore');
+  Object.assign(env, { ALLOWED: 'yes', REPLICAS: '0' });
+  await expect(restore('-w', '1')).rejects.toThrow(/Restore the backup's users\?.*add -y/);
+  Object.assign(env, { REPLICAS: '1' });
   expect(fs.readFileSync(join(pod, 'calls'), 'utf8')).not.toContain('scale');
 
-  expect((await restore('-y')).stdout).toMatch(/restored .*cluster end-recovery.*Starting/s);
+  expect((await restore('--yes')).stdout).toMatch(/restored .*cluster end-recovery.*Starting/s);
   expect((await restore('-w', '01')).stdout).toMatch(/Stopping.* 1s left\nrestored .*Starting/s);
   expect((await runMain(['backup', '--users', join(pod, 'data')])).stdout).toMatch(
     /^user app on .*#5e8848\w+ ~app:\* .*\+@lock\nuser default on nopass .*\n$/,
   );
-}
+});

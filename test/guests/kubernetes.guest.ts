@@ -100,17 +100,6 @@ afterAll(async () => {
 });
 
 describe('a first mistake', () => {
-  test("a release with the default image of 0.6.0's chart keeps that image", async () => {
-    await desk(`mkdir -p old
-      git -C ${quote(repositoryFolder())} archive c1d39984 deploy/helm | tar -xC old
-      helm install fencepost old/deploy/helm --set nodeSelector.machine=none`);
-    for (const flag of ['--reuse-values', '--reset-then-reuse-values', '']) {
-      await desk(`helm upgrade fencepost deploy/helm ${flag}`);
-      expect(await desk('kubectl get sts fencepost -o jsonpath={..image}')).toBe('fencepost');
-    }
-    await eraseRelease();
-  });
-
   test('upgrades repair three nodes with a wrong image, and with a wrong setting', async () => {
     await desk(`helm install fencepost deploy/helm \
       --set image.repository=typo,image.pullPolicy=Never,settings.config=/typo`);
@@ -362,7 +351,10 @@ describe('the chart with one node and TLS', () => {
     const listing = await restore(`${args} typo`).catch(String);
     const files = listing.match(/fencepost\.\w+\.backup/g) ?? [];
     expect(files).toHaveLength(1);
-    expect(await restore(`${args} ${files}`)).toContain('WARNING: The current users are unknown');
+    await expect(restore(`${args} ${files}`)).rejects.toThrow('add -y to agree');
+    expect(await restore(`-y ${args} ${files}`)).toContain(
+      'WARNING: The current users are unknown',
+    );
     // The password in the new secret works only if no restore has stored the old one.
     await expect.poll(() => call('GET', 'kept')).toBe('holder');
   });

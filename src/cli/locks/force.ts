@@ -1,6 +1,6 @@
-import { createInterface } from 'node:readline';
 import { FencepostError } from '../../base/errors.ts';
 import { quoted } from '../../client/errors.ts';
+import { confirm } from '../confirm.ts';
 import { exitCodes, writeError } from '../exit-codes.ts';
 import type { Action, Context, LockOptions } from './action.ts';
 import {
@@ -152,7 +152,7 @@ async function forceMatching(
   const targets = locks.flatMap(({ name, holders }) =>
     holders.map(({ token, owner }) => ({ name, token, owner: owner ?? undefined })),
   );
-  if (!yes && !(await confirm(context, targets.length))) return exitCodes.failed;
+  if (!(await mayRelease(context, targets.length, yes))) return exitCodes.failed;
   let count = 0;
   for (let at = 0; at < targets.length; at += batchLength) {
     context.signal?.throwIfAborted();
@@ -168,22 +168,15 @@ async function forceMatching(
   return exitCodes.done;
 }
 
-async function confirm({ owners }: Context, count: number): Promise<boolean> {
+async function mayRelease({ owners }: Context, count: number, yes?: boolean): Promise<boolean> {
+  const risk = 'This deletes these keys, even if a holder is still working, or a key holds data.';
+  const text = `${risk} Release ${leases(count)}? [y/N] `;
   // `fencepost shell` reads the terminal itself.
-  if (process.stdin.isTTY !== true || owners !== undefined) {
+  const answer = await confirm({ text, agreement: /^y(es)?$/i, yes, canAsk: owners === undefined });
+  if (answer === 'unasked')
     writeError(`nothing was released: to release ${leases(count)} without a question, add --yes`);
-    return false;
-  }
-  const lines = createInterface({ input: process.stdin, output: process.stderr });
-  const answer = await new Promise<string>((resolve) => {
-    lines.once('close', () => resolve(''));
-    const risk = 'This deletes these keys, even if a holder is still working, or a key holds data.';
-    lines.question(`${risk} Release ${leases(count)}? [y/N] `, resolve);
-  });
-  lines.close();
-  const isConfirmed = /^y(es)?$/i.test(answer.trim());
-  if (!isConfirmed) writeError('nothing was released');
-  return isConfirmed;
+  if (answer === 'declined') writeError('nothing was released');
+  return answer === 'agreed';
 }
 
 async function forceLease(

@@ -1,5 +1,4 @@
 import fs from 'node:fs';
-import readline from 'node:readline';
 import type { Readable, Writable } from 'node:stream';
 import { FencepostError, restartAdvice } from '../../base/errors.ts';
 import { recoveryNotice } from '../../base/recovery-text.ts';
@@ -12,6 +11,7 @@ import { diskError, nodeDisk } from '../../store/platform.ts';
 import { folders } from '../../store/recover.ts';
 import { cutLog, type PartitionLoss, planRepair, type RepairPlan } from '../../store/repair.ts';
 import { State } from '../../store/state.ts';
+import { confirm } from '../confirm.ts';
 
 export interface RepairOptions {
   /** The data folder. */
@@ -26,7 +26,6 @@ export interface RepairOptions {
   readonly startOver?: boolean;
 }
 
-const confirmationWord = 'cut';
 const recordsShownMax = 20;
 
 /**
@@ -112,7 +111,7 @@ async function repairLocked(
     return 1;
   }
   showPlan(plan, say);
-  if (!(await confirm(options, say))) return 1;
+  if (!(await mayTruncate(options, say))) return 1;
   const leap = beginLeap(plan);
   const cutFolder = cutLog(plan, leap);
   const { damages } = await planRepair({ disk: nodeDisk, folder }, state);
@@ -202,26 +201,13 @@ function describeRange(first: number, last: number): string {
   return first === last ? `entry ${first}` : `entries ${first} to ${last}`;
 }
 
-async function confirm(options: RepairOptions, say: (line: string) => void): Promise<boolean> {
-  if (options.yes === true) return true;
-  if (options.input.isTTY !== true) {
+async function mayTruncate(options: RepairOptions, say: (line: string) => void): Promise<boolean> {
+  const text =
+    'The holders of the locks that were granted in the lost entries will lose their locks.\n' +
+    'Type "cut" to truncate the log, or anything else to cancel: ';
+  const answer = await confirm({ text, agreement: /^cut$/, yes: options.yes }, options);
+  if (answer === 'unasked')
     say('Nothing was changed: confirmation requires a terminal. Use --yes to skip it.');
-    return false;
-  }
-  say('The holders of the locks that were granted in the lost entries will lose their locks.');
-  const lines = readline.createInterface({ input: options.input, output: options.output });
-  try {
-    const answer = await new Promise<string>((resolve) => {
-      lines.once('close', () => resolve(''));
-      lines.question(
-        `Type "${confirmationWord}" to truncate the log, or anything else to cancel: `,
-        resolve,
-      );
-    });
-    if (answer.trim() === confirmationWord) return true;
-    say('Nothing was changed.');
-    return false;
-  } finally {
-    lines.close();
-  }
+  if (answer === 'declined') say('Nothing was changed.');
+  return answer === 'agreed';
 }

@@ -12,8 +12,6 @@ import { shellWord } from './settings.ts';
 /* The folders `node-1`, `node-2` and so on. Each run replaces them, and continues their `seen`. */
 
 interface Installation {
-  /** Whether this run creates the cluster's folder. */
-  readonly isNew: boolean;
   readonly members: readonly Member[];
   readonly httpPort: number;
   readonly archives: readonly string[];
@@ -22,7 +20,7 @@ interface Installation {
 }
 
 export function writeInstallers(draft: Draft, installation: Installation): void {
-  const { isNew, members, httpPort, archives, files } = installation;
+  const { members, httpPort, archives, files } = installation;
   const previous: string[] = [];
   for (const name of fs.readdirSync(draft.folder).filter((each) => /^node-\d+$/.test(each))) {
     if (draft.has(`${name}/node.env`)) previous.push(name);
@@ -34,7 +32,7 @@ export function writeInstallers(draft: Draft, installation: Installation): void 
   const installer = readScript('install.sh');
   const check = fs.readFileSync(join(packageFolder, 'dist/cli/setup/machine-check.js'));
   const programs = new Map(archives.map((name) => [name, draft.read(name)]));
-  const { revisions, seen } = addRevision(draft, { files, archives: programs, isNew, previous });
+  const { revisions, seen } = addRevision(draft, { files, archives: programs, previous });
   const httpOf = ({ host }: Member) => withPort(host, httpPort);
   for (const member of members) {
     const folder = folderOf(member);

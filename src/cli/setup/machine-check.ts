@@ -2,12 +2,12 @@ import { createHash } from 'node:crypto';
 import { once } from 'node:events';
 import fs from 'node:fs';
 import { createServer } from 'node:net';
-import { createInterface } from 'node:readline';
 import { parseArgs } from 'node:util';
+import { confirm } from '../confirm.ts';
 
 /*
  * The program with which `deploy/install.sh` checks that its folder fits the machine. It runs in
- * that folder as `check.mjs`, before Fencepost is installed, so it may import only from Node.js.
+ * that folder as `check.mjs`, before Fencepost is installed, so the build joins it into one file.
  */
 
 const text = { type: 'string', default: '' } as const;
@@ -23,6 +23,7 @@ const { values: given, positionals: files } = parseArgs({
     bundled: flag,
     running: flag,
     'no-start': flag,
+    yes: flag,
   },
 });
 const variablesFile = `${given.etc}/fencepost.env`;
@@ -100,9 +101,9 @@ async function findUnseenRevision(): Promise<string | undefined> {
     : "your folder hasn't seen what is installed here, so it may be an old copy. It would:";
   const difference = [reason, ...changes.map((change) => `  ${change}`)].join('\n');
   // A script may have listed the revision on purpose, which looks the same as an incomplete pull.
-  if (isListed || listed.includes('untracked')) {
+  if (isListed) {
     const advice = 'Unless you intend that, get the newest files, and repeat';
-    return await confirm(`${difference}\n${advice} "fencepost cluster setup".`);
+    return await ask(`${difference}\n${advice} "fencepost cluster setup".`);
   }
   return [
     difference,
@@ -154,23 +155,22 @@ async function findDowngrade(): Promise<string | undefined> {
   const [, present] = /"version": *"([\d.]+)/.exec(read(`${given.program}/package.json`)) ?? [];
   if (wanted === '' || present === undefined) return undefined;
   if (wanted.localeCompare(present, 'en', { numeric: true }) >= 0) return undefined;
-  return await confirm(`this is a downgrade from ${present} to ${wanted}.`);
+  return await ask(`this is a downgrade from ${present} to ${wanted}.`);
 }
 
-/**
- * Warns, and asks at a terminal. A script may intend the change, so it continues.
- *
- * @returns the refusal, if the operator declines
- */
-async function confirm(warning: string): Promise<string | undefined> {
+/** Returns the refusal, unless the operator agrees. */
+async function ask(warning: string): Promise<string | undefined> {
   process.stderr.write(`node ${given.id}: warning: ${warning}\n`);
-  // Ansible provides a terminal for the input, but captures the output.
-  if (!process.stdin.isTTY || !process.stderr.isTTY) return undefined;
-  process.stderr.write('Type "yes" to install anyway: ');
-  const lines = createInterface({ input: process.stdin });
-  const { value: answer } = await lines[Symbol.asyncIterator]().next();
-  lines.close();
-  return answer?.trim() === 'yes' ? undefined : 'cancelled, so this node is unchanged';
+  const answer = await confirm({
+    text: 'Type "yes" to install anyway: ',
+    agreement: /^yes$/,
+    yes: given.yes,
+    // Ansible provides a terminal for the input, but captures the output.
+    canAsk: process.stderr.isTTY === true,
+  });
+  if (answer === 'agreed') return undefined;
+  if (answer === 'declined') return 'cancelled, so this node is unchanged';
+  return 'there is no terminal to ask, so this node is unchanged. To install anyway, add --yes.';
 }
 
 function changedSettings(name: string): readonly string[] {

@@ -3,14 +3,15 @@ import { once } from 'node:events';
 import fs from 'node:fs';
 import { Socket } from 'node:net';
 import { join } from 'node:path';
-import { createInterface } from 'node:readline';
 import { z } from 'zod';
 import { messageOf } from '../../base/errors.ts';
 import { findStoredCluster, type StoredCluster } from '../../recovery/stopped-node.ts';
 import { systemCode } from '../../store/platform.ts';
+import { confirm } from '../confirm.ts';
 import { writeError } from '../exit-codes.ts';
 import { type Draft, refusal } from './draft.ts';
 import { askWaivedMachines, refuseMember, warnOfDrill } from './restore-drill.ts';
+import type { RestoreCheck } from './setup-command.ts';
 import { survey, surveyMs, withNode } from './survey.ts';
 import { readTarget } from './target.ts';
 
@@ -35,14 +36,15 @@ const planSchema = z.object({
 export type Plan = z.infer<typeof planSchema>;
 
 /** @throws FencepostError if the restore must not continue */
-export async function checkRestoreJob(draft: Draft, check: 'lost' | 'data'): Promise<void> {
+export async function checkRestoreJob(draft: Draft, check: RestoreCheck): Promise<void> {
   let plan: Plan;
   try {
     plan = planSchema.parse(JSON.parse(String(draft.read(planFile))));
   } catch {
     throw refusal(`${planFile} is missing or damaged; repeat "fencepost cluster setup --restore"`);
   }
-  await (check === 'lost' ? Promise.all(plan.lost.map(checkLostMachine)) : checkData(draft, plan));
+  if (check === 'lost') await Promise.all(plan.lost.map(checkLostMachine));
+  else await checkData(draft, plan, check === 'data-with-yes');
 }
 
 interface Clusters {
@@ -103,7 +105,7 @@ async function checkLostMachine({ host, port }: Plan['lost'][number]): Promise<v
   );
 }
 
-async function checkData(draft: Draft, plan: Plan): Promise<void> {
+async function checkData(draft: Draft, plan: Plan, yes: boolean): Promise<void> {
   const listedHosts = [...plan.members, ...plan.lost].map(({ host }) => host);
   const machines = plan.members.map((member) => ({
     ...member,
@@ -145,15 +147,16 @@ async function checkData(draft: Draft, plan: Plan): Promise<void> {
   if (unrelated.length > 0)
     writeError('warning: the backup is from another cluster, or from before an earlier restore');
   process.stderr.write(`${[plan.backup.description, ...unrelated].join('\n')}\n`);
-  if (isUnexpected || unrelated.length > 0) await confirm();
+  if (isUnexpected || unrelated.length > 0) await askToReplace(yes);
 }
 
 /** Standard error may be a pipe to `tee`, so only the input must be a terminal. */
-async function confirm(): Promise<void> {
-  if (!process.stdin.isTTY) return;
-  process.stderr.write('Type "replace" to replace the nodes\' data, or anything else to cancel: ');
-  const { value = '' } = await createInterface(process.stdin)[Symbol.asyncIterator]().next();
-  if (value.trim() !== 'replace') throw refusal('the restore is cancelled');
+async function askToReplace(yes: boolean): Promise<void> {
+  const text = 'Type "replace" to replace the nodes\' data, or anything else to cancel: ';
+  const answer = await confirm({ text, agreement: /^replace$/, yes });
+  if (answer === 'declined') throw refusal('the restore is cancelled');
+  if (answer === 'unasked')
+    throw refusal('there is no terminal to ask. To restore anyway, run restore.sh with --yes.');
 }
 
 /** The script has fetched each machine's identity file, so a stopped node counts too. */

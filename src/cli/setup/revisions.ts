@@ -22,21 +22,15 @@ type Files = ReadonlyMap<string, Buffer>;
 interface Content {
   readonly files: Files;
   readonly archives: Files;
-  /** Whether this run creates the cluster's folder. */
-  readonly isNew: boolean;
   /** The folders of the installers that the previous run has written. */
   readonly previous: readonly string[];
 }
 
-/**
- * Returns the installers' lists, which end with the revision of this content. `revisions` starts
- * with `untracked` if the folder had none, as in a pipeline that was written for 0.7.0 or earlier.
- */
+/** Returns the installers' lists, which end with the revision of this content. */
 export function addRevision(
   draft: Draft,
-  { files, archives, isNew, previous }: Content,
+  { files, archives, previous }: Content,
 ): { readonly revisions: string; readonly seen: string } {
-  const isTracked = isNew || draft.has(file);
   const listed = readRevisions(draft, file);
   const hashOf = (inGit: boolean): string => {
     const some = [...files, ...archives].filter(([name]) => isInGit(name) === inGit);
@@ -48,7 +42,7 @@ export function addRevision(
   draft.write(file, text);
   const seen = new Set(previous.flatMap((folder) => readSeen(draft, folder)));
   seen.add(`${listed.at(-1)} ${partsOf({ files, archives })}`);
-  return { revisions: isTracked ? text : `untracked\n${text}`, seen: `${[...seen].join('\n')}\n` };
+  return { revisions: text, seen: `${[...seen].join('\n')}\n` };
 }
 
 export function shortHash(content: string | Buffer): string {

@@ -50,10 +50,11 @@ export function readNodeSettings(draft: Draft): NodeSettings {
   return { config, values, files };
 }
 
-export function warnOfIgnoredSettings(values: NodeSettings['values']): void {
+/** @throws FencepostError if the installer would override a setting */
+export function refuseIgnoredSettings(values: NodeSettings['values']): void {
   for (const [name, reason] of Object.entries(installerSettings)) {
     if (!values.has(name) || (name === 'dir' && values.get(name) === dataFolder)) continue;
-    writeError(`warning: '${name}' in ${configFile} has no effect, so remove it: ${reason}`);
+    throw refusal(`'${name}' in ${configFile} has no effect, so remove it: ${reason}`);
   }
 }
 

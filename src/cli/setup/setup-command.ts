@@ -1,13 +1,17 @@
 import { type Command, Option } from 'commander';
 import { parseDuration } from '../duration.ts';
 
+const restoreChecks = ['lost', 'data', 'data-with-yes'] as const;
+
+export type RestoreCheck = (typeof restoreChecks)[number];
+
 export interface SetupFlags {
   readonly name?: readonly string[];
   readonly prefix?: string;
   readonly renew?: boolean;
   readonly restore?: string;
   /** Only `deploy/restore.sh` passes this. */
-  readonly restoreCheck?: 'lost' | 'data';
+  readonly restoreCheck?: RestoreCheck;
   readonly tokensAbove?: string;
   /** In milliseconds. */
   readonly wait?: number;
@@ -45,7 +49,7 @@ export function addSetup(cluster: Command, exit: (code: number) => void): void {
       parseDuration,
     )
     .option('--tokens-above <token>', 'with --restore, start the tokens above this number')
-    .addOption(new Option('--restore-check <name>').choices(['lost', 'data']).hideHelp())
+    .addOption(new Option('--restore-check <name>').choices(restoreChecks).hideHelp())
     .action(async (addresses: readonly string[], flags: SetupFlags) => {
       const { setUp } = await import('./setup.ts');
       process.stdout.write(await setUp(process.cwd(), addresses, flags));

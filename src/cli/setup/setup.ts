@@ -15,7 +15,7 @@ import {
 import {
   configFile,
   readNodeSettings,
-  warnOfIgnoredSettings,
+  refuseIgnoredSettings,
   writeClientSettings,
   writePeers,
 } from './settings.ts';
@@ -72,7 +72,7 @@ async function update(
   if (peersOf(members) !== peersOf(known)) writePeers(draft, members);
 
   const { config, values, files: names } = readNodeSettings(draft);
-  warnOfIgnoredSettings(values);
+  refuseIgnoredSettings(values);
   await tryCertificates(draft, config, members);
   const job = await findRestoreJob(draft, flags, config);
   const files = new Map([...names].map((name) => [name, draft.read(name)]));
@@ -90,7 +90,7 @@ async function update(
   writeClientSettings(draft, members, config);
   writeGitFiles(draft);
   const archives = chooseArchives(draft);
-  writeInstallers(draft, { isNew, members, files, archives, httpPort: config.number('http-port') });
+  writeInstallers(draft, { members, files, archives, httpPort: config.number('http-port') });
   const report = [
     ...describeMembers(known, members),
     `The certificate is valid until ${expiry.toISOString().slice(0, 10)}.`,

@@ -22,7 +22,7 @@ function setUp(secret: string): string {
   fs.mkdirSync(join(folder, 'node-1'), { recursive: true });
   fs.writeFileSync(join(folder, 'node-1/seen'), sample);
   fs.writeFileSync(join(folder, 'revisions'), sample.split(' ')[0] ?? '');
-  const content = { ...contentWith(secret), isNew: false, previous: ['node-1'] };
+  const content = { ...contentWith(secret), previous: ['node-1'] };
   return addRevision(new Draft(folder), content).seen;
 }
 

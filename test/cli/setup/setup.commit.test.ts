@@ -137,13 +137,12 @@ test.for([
 });
 
 test.for(['dir /var/ssd', 'BIND 0.0.0.0', 'peer-bind ::', 'node-id 2', 'member-file /m'])(
-  '%s works as in 0.6.0, with a warning that the installer overrides it',
+  '%s is refused, because the installer would override it',
   async (line) => {
     write('fencepost/fencepost.conf', `${read('fencepost/fencepost.conf')}${line}\n`);
-    const stderr = vi.spyOn(process.stderr, 'write').mockReturnValue(true);
-    await setUp(folder, [], {});
-    expect(stderr).toHaveBeenCalledWith(expect.stringContaining('has no effect'));
-    stderr.mockRestore();
+    const before = contents();
+    await expect(setUp(folder, [], {})).rejects.toThrow('has no effect, so remove it');
+    expect(contents()).toEqual(before);
   },
 );
 

@@ -24,9 +24,11 @@ const check =
   `${config} ${users} fencepost/cluster-secret`;
 
 /** Returns the installer's refusal, or installs the files and returns its warnings. */
-async function install(name: string): Promise<string> {
+async function install(name: string, flags = ''): Promise<string> {
   await setup(name);
-  const { status, stderr } = spawnSync('sh', ['-c', check], { cwd: join(root, name, 'node-1') });
+  const { status, stderr } = spawnSync('sh', ['-c', `${check} ${flags}`], {
+    cwd: join(root, name, 'node-1'),
+  });
   if (status === 0) {
     sh(`cp -r ${name}/node-1/fencepost etc; sha256sum < ${name}/${archive} > etc/archive.sha256
       tail -n 1 ${name}/revisions > etc/fencepost/.revision`);
@@ -75,11 +77,11 @@ test('an old copy brings a removed setting back only after the printed command',
   expect(await install('b')).toBe('');
 });
 
-test('a pipeline that keeps no revisions, as for 0.7.0, only gets a warning', async () => {
+test('a folder without revisions counts as an old copy', async () => {
   expect(await install('a')).toBe('');
   sh(`rm a/revisions; echo max-ttl 5000 >> a/${config}`);
-  expect(await install('a')).toMatch(/warning: .*\+ max-ttl 5000/s);
-  expect(sh(`cat etc/${config}`)).toContain('max-ttl 5000');
+  expect(await install('a')).toMatch(/\+ max-ttl 5000.*This node is unchanged/s);
+  expect(sh(`cat etc/${config}`)).not.toContain('max-ttl 5000');
 });
 
 test('the revisions of 0.8.0 still count, in the folder and on a node', async () => {
@@ -96,8 +98,8 @@ test.each(changes)('a pull gets a warning until it has the %s', nightly, async (
   sh(`${addUser}; cp -r etc before`);
   const warning = new RegExp(`warning: your folder hasn't had this node's ${part},`);
   expect(await install('b')).toMatch(warning);
-  sh('cp -r before/. etc');
-  expect(await install('b')).toMatch(warning);
+  sh('diff -r before etc');
+  expect(await install('b', '--yes')).toMatch(warning);
   sh(`cp -r before/. etc; cp -r a/fencepost a/${archive} b; ${addUser}`);
   expect(await install('b')).toBe('');
 });
@@ -114,24 +116,25 @@ atTerminal('the installer asks only if its question is visible, unlike under Ans
   await pullAfter(`echo fix > ${archive}`);
   await setup('b');
   expect(answer('b', 'no\n')).toBe(1);
-  expect(answer('b', 'no\n', `${check} 2> ../log`)).toBe(0);
-  expect(sh('cat b/log')).toMatch(/warning: .* archive,.*get the newest files/s);
+  expect(answer('b', 'yes\n', `${check} 2> ../log`)).toBe(1);
+  expect(sh('cat b/log')).toMatch(/warning: .* archive,.*get the newest files.*add --yes/s);
 });
 
-test("a script for 0.8.0 brings an old secret back by appending the node's revision", async () => {
+test("a script brings an old secret back only with the node's revision and --yes", async () => {
   await install('a');
   sh('cp -r a b; openssl rand -hex 32 >> a/fencepost/cluster-secret');
   await install('a');
   expect(await install('b')).toContain('This node is unchanged');
   sh('cat etc/fencepost/.revision >> b/revisions');
-  expect(await install('b')).toMatch(/warning: .* fencepost\/cluster-secret,/);
+  expect(await install('b')).toContain('add --yes');
+  expect(await install('b', '--yes')).toMatch(/warning: .* fencepost\/cluster-secret,/);
   expect(sh('cat etc/fencepost/cluster-secret')).toBe(sh('cat b/fencepost/cluster-secret'));
 });
 
 test('a user that was received and changed again gets a warning', nightly, async () => {
   await pullAfter(`sed -i 's/^user leaver off/& ~a/' ${users}`);
   sh(`sed 's/^user leaver off/& ~b/' a/${users} > b/${users}`);
-  expect(await install('b')).toMatch(/warning: .* user:leaver,/);
+  expect(await install('b', '--yes')).toMatch(/warning: .* user:leaver,/);
   expect(sh(`cat etc/${users}`)).toContain('~b ~a');
 });
 
@@ -147,7 +150,7 @@ test('a user that a colleague has deleted gets a warning', nightly, async () => 
   expect(await install('b')).toMatch(/warning: .* deletion of user:leaver,/);
 });
 
-test('a user that was added before a pull is installed, as in 0.8.0', nightly, async () => {
+test('a user that was added before a pull is installed with --yes', nightly, async () => {
   await install('a');
   sh(`cp -r a b; ${addUser}`);
   await setup('b');
@@ -155,7 +158,7 @@ test('a user that was added before a pull is installed, as in 0.8.0', nightly, a
   sh(`echo max-ttl 5000 >> a/${config}`);
   expect(await install('a')).toBe('');
   sh(`cp a/revisions b; cp a/${config} b/fencepost`);
-  await install('b');
+  await install('b', '--yes');
   expect(sh(`cat etc/${users}`)).toContain('user new');
 });
 
@@ -172,27 +175,29 @@ test('a folder of 0.8.0 upgrades its own nodes, and notices an incomplete pull',
   expect(await install('b')).toContain("warning: your folder hasn't had this node's archive,");
 });
 
-test('a fresh checkout installs its secrets, with a warning if they differ', async () => {
+test('a fresh checkout needs --yes if its secrets differ', async () => {
   await install('a');
   sh(`cp -r a b; rm -r b/node-1 b/history.json; echo max-ttl 5000 >> b/${config}`);
   expect(await install('b')).toBe('');
   sh(`rm -r b/node-1 b/history.json; echo fix > b/${archive}`);
-  expect(await install('b')).toMatch(/warning: .* archive,/);
+  expect(await install('b', '--yes')).toMatch(/warning: .* archive,/);
   expect(sh('cat etc/archive.sha256')).toBe(sh(`sha256sum < b/${archive}`));
 });
 
-test('the installer warns a script of a downgrade, but not of an upgrade', nightly, async () => {
+test('a script needs --yes for a downgrade, but not for an upgrade', nightly, async () => {
   sh(`echo '{ "version": "0.5.0" }' > etc/package.json`);
   expect(await install('a')).toBe('');
   sh(`echo '{ "version": "0.100.0" }' > etc/package.json; echo max-ttl 5000 >> a/${config}`);
   expect(await install('a')).toContain(`downgrade from 0.100.0 to ${fencepostVersion}`);
+  expect(sh(`cat etc/${config}`)).not.toContain('max-ttl 5000');
+  await install('a', '--yes');
   expect(sh(`cat etc/${config}`)).toContain('max-ttl 5000');
 });
 
 test('the installer orders 0.10.0 after 0.9.0, and before 1.0.0', () => {
   const warningOf = ({ from, to }: { from: string; to: string }) => {
     sh(`echo '{ "version": "${from}" }' > etc/package.json`);
-    return sh(`cd a/node-1; ${check} --new-program ${to} 2>&1`);
+    return sh(`cd a/node-1; ${check} --new-program ${to} --yes 2>&1`);
   };
   for (const [older, newer] of [
     ['0.9.0', '0.10.0'],

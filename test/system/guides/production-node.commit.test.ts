@@ -80,7 +80,7 @@ describe.skipIf(process.platform !== 'linux')('an installed node', { timeout: 40
     await site.paste(`cp -a . ../locked-out; cd ../locked-out
       rm history.json; echo wrong > admin.password; sed -i '/^user admin /d' fencepost/users.acl`);
     const script = site.paste(`cd ../locked-out; ${restore}`, { BREAK_AFTER: '*check' });
-    await expect(script).rejects.toThrow('the outage may be over');
+    await expect(script).rejects.toThrow(/the outage may be over.*with --yes.*stopped no node/s);
   });
 
   test.skipIf(lacks('script'))("asks before it takes another cluster's data", nightly, async () => {
@@ -91,7 +91,9 @@ describe.skipIf(process.platform !== 'linux')('an installed node', { timeout: 40
     await site.paste(`${prepare} 0`);
     await expect(answer('no')).rejects.toThrow(/from cluster .*has cluster .*working.*cancelled/s);
     await site.on(1, 'systemctl stop');
-    const script = site.paste(restore, { BREAK_AFTER: '*check' });
+    await expect(site.paste(`${restore} --dry-run`)).rejects.toThrow('The only option is --yes');
+    await expect(site.paste(restore)).rejects.toThrow(/has cluster.*with --yes.*stopped no node/s);
+    const script = site.paste(`${restore} --yes`, { BREAK_AFTER: '*check --yes' });
     await expect(script).rejects.toThrow(/warning: .*has cluster.*broken pipe/s);
     await expect(answer('replace')).rejects.toThrow('broken pipe');
     expect(await site.paste(`${restore} 2>&1`)).not.toContain('another cluster');

@@ -307,7 +307,9 @@ async function bootLostMachines(): Promise<void> {
 
 /** The workers have finished their jobs, so the operator ends the recovery period. */
 async function restore(block: string): Promise<void> {
-  await site.install(block);
+  // The backup may be from before an earlier restore, and there is no terminal to confirm that.
+  const commands = printedCommands(await site.asAdmin(block));
+  await site.paste(commands.replace('restore.sh', 'restore.sh --yes'));
   await site.asAdmin(blockWith('end-recovery', 'backup'));
   expect(await site.asAdmin('fencepost call GET kept')).toContain('keeper');
   await load.start();
