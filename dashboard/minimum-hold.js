@@ -1,6 +1,7 @@
 /**
  * Returns whether a lease lasts no longer than `fencepost run --hold-at-least` has asked for.
- * `src/base/minimum-hold.ts` has the same rule, and explains its margins.
+ * `src/base/minimum-hold.ts` has the same rule. The history has only the time of an expiry, which
+ * the default `lease-guard` delays by 0.1 %.
  *
  * @param {string | null} owner
  * @param {number} lengthMs the time from the grant to the expiry

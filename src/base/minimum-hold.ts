@@ -22,15 +22,12 @@ export function isHoldRecord(key: string): boolean {
  * Returns whether a lease lasts no longer than the minimum hold of its owner. A longer lease is an
  * ordinary one, because `run` would have shortened or released it at the end of the job.
  *
- * @param lengthMs the time from the grant to the expiry
+ * @param lengthMs the time from the grant to the expiry that the client has asked for
  */
 export function isMinimumHold(owner: string | null | undefined, lengthMs: number): boolean {
   const holdMs = findMinimumHoldMs(owner);
-  return holdMs !== undefined && lengthMs <= holdMs * guardFactor + requestMsMax;
+  return holdMs !== undefined && lengthMs <= holdMs + requestMsMax;
 }
-
-/** The default `lease-guard` delays the expiry of a long `KLOCK` lease by 0.1 %. */
-const guardFactor = 1.001;
 
 /** An extension that is delayed or repeated moves the expiry by as much. */
 const requestMsMax = 5_000;

@@ -25,6 +25,8 @@ import { RecentReleases } from './recent-releases.ts';
 interface RecordedHold extends Pick<Lease, 'db' | 'token' | 'grant'> {
   /** Undefined if the value is a collection, because each lock library has its own format. */
   readonly owner: ByteString | undefined;
+  /** The expiry without the server's margin. A stored event lacks it. */
+  readonly expiresAtMs?: number;
 }
 
 /** An event of one hold of a lock. */
@@ -84,7 +86,8 @@ export class LockCounts {
 
   add(kind: LockEvent['kind'], hold: RecordedHold, atMs: number): void {
     // The owner of a minimum hold releases its lock by letting it expire.
-    const isKept = kind === 'expired' && isMinimumHold(hold.owner, atMs - grantedAtMs(hold));
+    const { owner, expiresAtMs = atMs } = hold;
+    const isKept = kind === 'expired' && isMinimumHold(owner, expiresAtMs - grantedAtMs(hold));
     this.events[isKept ? 'released' : kind] += 1;
     if (kind === 'granted' || kind === 'extended') return;
     const sinceMs = grantedAtMs(hold);
@@ -459,8 +462,8 @@ class EventPage {
 /** The number of events that can be examined in about a microsecond. */
 const eventsPerStep = 8;
 
-function holdOf({ db, type, value, token, grant }: Lease): RecordedHold {
-  return { db, owner: type === 'string' ? value : undefined, token, grant };
+function holdOf({ db, type, value, token, grant, expiresAtMs }: Lease): RecordedHold {
+  return { db, owner: type === 'string' ? value : undefined, token, grant, expiresAtMs };
 }
 
 /** A hold of a lock, or the lease of a collection. */

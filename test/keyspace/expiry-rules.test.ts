@@ -115,6 +115,16 @@ test('the record of a minimum hold lasts as long as its lease', () => {
   expect(partition.runLine(`EXISTS daily ${record}`)).toMatchObject({ value: 0 });
 });
 
+test.each([0, 1, 50])('with a guard of %d %%, only an overlong hold counts as expired', (guard) => {
+  const partition = new OnePartition({ leaseGuardPercent: guard });
+  const owner = ownerWithMinimumHold('me', 600_000);
+  partition.runLine(`KLOCK planned ${owner} 600000`);
+  partition.runLine(`KLOCK crashed ${owner} 610000`);
+  partition.advanceClock(1_000_000);
+  expect(partition.runLine('EXISTS planned crashed')).toMatchObject({ value: 0 });
+  expect(partition.keyspace.history.counts.events).toMatchObject({ released: 1, expired: 1 });
+});
+
 test('a waiter that sleeps for PTTL gets the lock with its third attempt', () => {
   const partition = new OnePartition({ leaseGuardPercent: 1 });
   partition.runLine('SET lock a PX 180000');
