@@ -5,7 +5,6 @@ import fs from 'node:fs';
 import { constants, tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
-import { isatty } from 'node:tty';
 import { fileURLToPath } from 'node:url';
 import { FencepostError, messageOf } from '../../base/errors.ts';
 import { exitCodes, writeError } from '../exit-codes.ts';
@@ -29,7 +28,7 @@ export class Job {
    * Whether the command has its own process group. At a terminal it has none, because only the
    * foreground group can ask for a password.
    */
-  readonly #isGroup = !isatty(0);
+  readonly #isGroup = !hasTerminal();
   /** Resolves when the guard runs. @throws FencepostError `BAD_OPTION` if it can't be started */
   readonly guarded: Promise<void>;
   #child: ChildProcess | undefined;
@@ -179,6 +178,16 @@ export class Job {
       }
       await sleep(count < quickPollCount ? 50 : 250);
     }
+  }
+}
+
+/** Programs such as ssh ask for passwords through this file, even if their input is a pipe. */
+function hasTerminal(): boolean {
+  try {
+    fs.closeSync(fs.openSync('/dev/tty', 'r'));
+    return true;
+  } catch {
+    return false;
   }
 }
 

@@ -39,6 +39,10 @@ async function run(
   const interrupted = new AbortController();
   let handleSignal = (signal: NodeJS.Signals): void => interrupted.abort(signal);
   for (const signal of forwardedSignals) process.on(signal, () => handleSignal(signal));
+  let hasSigint = false;
+  process.once('SIGINT', () => {
+    hasSigint = true;
+  });
   try {
     await job.guarded;
     const lock = await acquireOrExplain({ ...context, signal: interrupted.signal }, name, options);
@@ -48,13 +52,28 @@ async function run(
       writeRecord(context.client, lock, { leftMs: holdEndMs - performance.now(), hasJobEnded });
     const [, exitCode] = await Promise.all([record(false), runJob(job, words, lock, options)]);
     const [wasHeld] = await Promise.all([release(lock, options), record(true)]);
+    if (hasSigint && exitCode !== 0) return dieOfSigint();
     return wasHeld ? exitCode : exitCode || exitCodes.failed;
   } catch (failure) {
     if (!interrupted.signal.aborted) throw failure;
-    return exitCodeOfSignal(interrupted.signal.reason);
+    return hasSigint ? dieOfSigint() : exitCodeOfSignal(interrupted.signal.reason);
   } finally {
     job.close();
   }
+}
+
+/**
+ * Makes the process end with SIGINT once it has closed its client. A shell stops its script after
+ * Ctrl-C only then, because an exit code says that the command has handled the signal.
+ *
+ * @returns the exit code for process 1, which no signal of its own can end
+ */
+function dieOfSigint(): number {
+  process.once('exit', () => {
+    process.removeAllListeners('SIGINT');
+    process.kill(process.pid, 'SIGINT');
+  });
+  return exitCodeOfSignal('SIGINT');
 }
 
 /** Acquires the lock. If an outage may be the cause of a refusal, says so even with `--quiet`. */

@@ -4,6 +4,7 @@ import { eventually } from '../../harness/eventually.ts';
 import { findFreePort } from '../../harness/free-port.ts';
 import { fencepostCommand } from '../../harness/product.ts';
 import { expectRealTimeBelow } from '../../harness/real-time.ts';
+import { lacks } from '../../harness/requirements.ts';
 import { type CommandResult, runFencepost } from '../../harness/run-command.ts';
 import { RunningProcess } from '../../harness/running-process.ts';
 import { type ServerProcess, startServer } from '../../harness/server-process.ts';
@@ -138,11 +139,36 @@ test.for(['SIGTERM', 'SIGINT', 'SIGHUP', 'SIGUSR1'] as const)(
     const trap = `trap 'echo got ${signal}; exit 5' ${signal.slice(3)}`;
     const process = await start(`${trap}; echo ready; while :; do sleep 0.05; done`);
     process.signal(signal);
-    expect(await process.ended()).toEqual({ code: 5, signal: null });
+    const end = signal === 'SIGINT' ? { code: null, signal } : { code: 5, signal: null };
+    expect(await process.ended()).toEqual(end);
     expect(process.output).toContain(`got ${signal}`);
     expect(await client.get(name)).toBeNull();
   },
 );
+
+test('run succeeds after SIGINT if the command does', async () => {
+  const process = await start("trap 'exit 0' INT; echo ready; while :; do sleep 0.05; done");
+  process.signal('SIGINT');
+  expect(await process.ended()).toEqual({ code: 0, signal: null });
+});
+
+test('run dies of SIGINT while it waits, so that its shell script stops', async () => {
+  const lock = await client.acquire(name, { ttlMs: 10_000 });
+  const process = startWaiting('echo started', ['--wait', '20s']);
+  await untilWaiting();
+  process.signal('SIGINT');
+  expect(await process.ended()).toEqual({ code: null, signal: 'SIGINT' });
+  await lock.release();
+  expect([process.output, await client.get(name)]).toEqual(['', null]);
+});
+
+test.skipIf(lacks('script'))('a command with piped input keeps its terminal', async () => {
+  const words = [process.execPath, fencepostCommand, 'run', '-p', server.port, name, '--'];
+  const line = `echo piped | "${words.join('" "')}" sh -c 'cat > /dev/tty'`;
+  const running = new RunningProcess({ command: ['script', '-qec', line, '/dev/null'] });
+  expect(await running.ended()).toEqual({ code: 0, signal: null });
+  expect(running.output).toContain('piped');
+});
 
 test('run releases the lock after the command was killed', async () => {
   expect((await run('kill -KILL $$')).code).toBe(137);
