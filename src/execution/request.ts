@@ -53,6 +53,8 @@ export interface ClientWait {
   isEnding: boolean;
   /** Whether its leader was asked to forget it. */
   isCancelled: boolean;
+  /** Whether a disconnect leaves the lock alone, because the client already relies on it. */
+  keepsGrant?: boolean;
   /** Called whenever a leader has parked it. */
   readonly onParked: (() => void) | undefined;
 }

@@ -245,6 +245,11 @@ export class WaitQueue {
     };
   }
 
+  /** Returns the requests with which an owner waits for a key. */
+  ofOwner(db: number, key: ByteString, owner: ByteString): readonly WaitingRequest[] {
+    return Array.from(this.find(db, key)?.byOwner.get(owner) ?? [], ({ request }) => request);
+  }
+
   /** Returns the keys in a database that requests wait for, the oldest queue first. */
   keysOf(db: number): readonly WaitedKey[] {
     return [...this.#byKey.values()]

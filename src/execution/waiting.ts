@@ -6,6 +6,7 @@ import { Attempt } from '../commands/attempt.ts';
 import { keysOf } from '../commands/command.ts';
 import { commandsOf, type Work } from '../commands/connection/work.ts';
 import { timeLimitReply } from '../commands/context.ts';
+import { findRelease } from '../commands/locks/async-waits.ts';
 import { findOwnerOfRequest } from '../keyspace/holders.ts';
 import { recoveryRefusal } from '../policies/recovery/period.ts';
 import { NULL, NULL_ARRAY, ownError, type Reply } from '../resp/reply.ts';
@@ -117,6 +118,27 @@ export class Waiting {
       const lease = keyspace.peek(db, key);
       const owner = lease && findOwnerOfRequest(lease, requestId);
       if (lease !== undefined && owner !== undefined) keyspace.release(lease, owner);
+    }
+  }
+
+  /**
+   * Ends an owner's waits with nil, on whichever node, if its release has found nothing to free.
+   *
+   * A release that has freed a lease, or is late, may belong to the earlier job of an owner that
+   * is already waiting for the next one.
+   */
+  endReleased({ queue, partition }: PartitionContext, request: Request, reply: Reply): void {
+    const { command, work, delay } = request;
+    const hasFreedNothing = reply.kind === 'integer' && reply.value === 0;
+    if (!hasFreedNothing || delay.state !== 'in-time' || work.kind !== 'command') return;
+    const { keys = [], owner = '' } = (command && findRelease(command, work.args)) ?? {};
+    for (const key of keys) {
+      for (const wait of queue.ofOwner(work.db, key, owner)) {
+        queue.take(wait.work.requestId);
+        if (wait.state !== 'parked') continue;
+        wait.withhold(wait.reply);
+        partition.withhold(wait);
+      }
     }
   }
 

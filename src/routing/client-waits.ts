@@ -119,7 +119,8 @@ export class ClientWaits {
   cancel(request: Request): void {
     if (request.wait.isCancelled) return;
     this.#giveUp(request);
-    if (request.wasTried) this.#tellLeader(request, keysOfWait(request));
+    if (!request.wasTried) return;
+    this.#tellLeader(request, request.wait.keepsGrant ? [] : keysOfWait(request));
   }
 
   /**

@@ -1,5 +1,8 @@
 import type { ByteString } from '../base/byte-string.ts';
 import { limits } from '../base/limits.ts';
+import { timing } from '../base/timing.ts';
+import { parseInteger } from '../commands/arguments.ts';
+import type { PartitionCommand } from '../commands/command.ts';
 import { bytesOfWork, type CommandWork, NOT_REPORTED } from '../commands/connection/work.ts';
 import type { SessionPort } from '../commands/context.ts';
 import type { PartitionContext } from '../execution/partition-map.ts';
@@ -49,6 +52,10 @@ interface ConnectionLock extends LockRequest {
   /** When the connection closes, unless an extension succeeds first. */
   closeMs: number;
   isInFlight: boolean;
+  /** The end of the longest time that the holder's own KEXTEND has confirmed; 0 without one. */
+  promisedMs: number;
+  /** Whether the holder has fallen silent for longer than it may trust any reply to a heartbeat. */
+  isSilent: boolean;
   /** Sends the token to the client. Set while it waits for the first extension. */
   sendToken: (() => void) | undefined;
 }
@@ -73,10 +80,12 @@ const TOO_MANY_EXTENSIONS = ownError(
 
 /**
  * The locks that this node's clients acquired with `KLOCK … SESSION`. The node extends each lock
- * whenever a third of its time to live has passed, and releases it when the connection closes.
+ * whenever a third of its time to live has passed, and releases it when the connection closes,
+ * unless the holder may still rely on a reply (`mayBeTrusted`).
  *
- * Both requests name the request that acquired the lock. The leader ignores them if the lease has
- * another id, because its owner has used it since then, or if it belongs to another owner.
+ * Both requests name the request that acquired the lock, and so does the holder's KEXTEND. The
+ * leader ignores them if the lease has another id, because its owner has used it since then, or if
+ * it belongs to another owner.
  *
  * The node closes the connection before the lease can expire, and when its replica shows that
  * another client has ended the lease. With `HEARTBEAT`, it also closes a connection that has been
@@ -127,10 +136,16 @@ export class ConnectionLocks {
       ...wanted,
       state: 'requested',
       isInFlight: false,
+      promisedMs: replaced?.promisedMs ?? 0,
+      isSilent: false,
       sendToken: undefined,
       ...timesOf(this.#nowMs, ttlMs),
     };
     this.#follow(lock);
+    // A grant whose token never reaches the client is released, unless it only repeats one.
+    const keepsGrant = replaced !== undefined && this.#mayBeTrusted(replaced);
+    if (request.mayWait) request.wait.keepsGrant = keepsGrant;
+    else request.onDiscard = keepsGrant ? undefined : () => this.#releaseUnsent(lock, request);
     let reserved = 0;
     request.addStep((reply, next) => {
       this.#rate -= reserved;
@@ -140,6 +155,33 @@ export class ConnectionLocks {
     // A request that waits may never get a reply, but each connection has only one.
     if (!request.isOpenWait && !request.isAnswered) reserved = added;
     this.#rate += reserved;
+  }
+
+  /**
+   * Returns the request for a client's KEXTEND; undefined unless its connection has that lock. An
+   * ordinary one would take the lease over, and the node would stop extending it without a word.
+   */
+  extensionOf(
+    session: SessionPort,
+    work: CommandWork,
+    command: PartitionCommand,
+  ): Request | undefined {
+    const name = nameOf(work);
+    const requested = [...(this.#requested.get(session) ?? [])];
+    const lock =
+      requested.findLast((each) => nameOf(each.work) === name) ??
+      this.#bySession.get(session)?.get(name);
+    const askedMs = parseInteger(work.args[3] ?? '');
+    if (lock === undefined || typeof askedMs !== 'number' || askedMs <= 0) return undefined;
+    // A leader of 0.10.0 would shorten the lease, which could then expire before it is extended.
+    const args = work.args.with(3, `${Math.max(askedMs, ttlMsOf(lock))}`);
+    const request = new Request({ ...work, args, requestId: lock.work.requestId }, command);
+    return request.addStep((reply, next) => {
+      // The node's time is that of its last tick.
+      const untilMs = this.#nowMs + timing.tickMs + askedMs;
+      if (reply.kind === 'integer') lock.promisedMs = Math.max(lock.promisedMs, untilMs);
+      next(reply);
+    });
   }
 
   /** Called when a client releases a lock itself. If that fails, the lock is still extended. */
@@ -160,15 +202,13 @@ export class ConnectionLocks {
     return this.#bySession.has(session);
   }
 
-  /** Releases all locks of a connection that has closed. */
+  /** Stops extending the locks of a connection that has closed, and releases those that it may. */
   releaseAll(session: SessionPort): void {
     for (const lock of this.#requested.get(session) ?? []) this.#unfollow(lock);
     this.#requested.delete(session);
     for (const lock of this.#bySession.get(session)?.values() ?? []) {
+      if (!this.#mayBeTrusted(lock)) this.#release(lock);
       this.#remove(lock);
-      // The holder may be alive, and trust the reply to its last heartbeat. So the lease expires.
-      if (lock.needsHeartbeats && session.connection.hasTimedOut) continue;
-      this.#release(lock);
     }
   }
 
@@ -178,6 +218,15 @@ export class ConnectionLocks {
     if (this.#count === 0) return;
     this.#closeSilent();
     this.#extendDue();
+  }
+
+  /**
+   * Suppose that a proxy resets its connection to the node, while the holder is cut off and hears
+   * nothing. The holder then works for as long as its last KGET or KEXTEND has promised.
+   */
+  #mayBeTrusted({ session, needsHeartbeats, isSilent, promisedMs }: ConnectionLock): boolean {
+    if (session.hasQuit) return false;
+    return (needsHeartbeats && !isSilent) || promisedMs > this.#nowMs;
   }
 
   /**
@@ -191,11 +240,20 @@ export class ConnectionLocks {
         if (needsHeartbeats) silenceMsMax = Math.max(silenceMsMax, Number(work.args[3]));
       }
       if (silenceMsMax > 0 && this.#heartbeats.measureSilenceMs(session) >= silenceMsMax) {
+        for (const lock of locks.values()) lock.isSilent = true;
         session.connection.close(
           'the holder of a lock with HEARTBEAT has sent nothing for its time to live',
         );
       }
     }
+  }
+
+  #releaseUnsent(lock: ConnectionLock, request: Request): void {
+    if (request.isAnswered) return this.#release(lock);
+    request.addStep((reply, next) => {
+      if (reply.kind === 'integer') this.#release(lock);
+      next(reply);
+    });
   }
 
   /** Handles the leader's reply to `KLOCK`. */
@@ -204,13 +262,8 @@ export class ConnectionLocks {
     const requested = this.#requested.get(session);
     requested?.delete(lock);
     if (requested?.size === 0) this.#requested.delete(session);
-    if (reply.kind !== 'integer' || lock.state === 'detached') {
+    if (reply.kind !== 'integer' || lock.state === 'detached' || !this.#options.isOpen(session)) {
       this.#unfollow(lock);
-      return complete(reply);
-    }
-    if (!this.#options.isOpen(session)) {
-      this.#unfollow(lock);
-      this.#release(lock);
       return complete(reply);
     }
     const replaced = this.#bySession.get(session)?.get(nameOf(lock.work));
@@ -260,12 +313,13 @@ export class ConnectionLocks {
     // If `max-ttl` has become shorter, the extension shortens the lease, even if its reply is lost.
     lock.closeMs = Math.min(lock.closeMs, sentMs + ttlMs * trustedFraction);
     lock.isInFlight = true;
+    const promisedMs = Math.min(Math.ceil(lock.promisedMs - sentMs), context.keyspace.ttlMsMax);
     const extension: CommandWork = {
       kind: 'command',
       caller: NOT_REPORTED,
       db,
       requestId,
-      args: ['KEXTEND', key, owner, `${ttlMs}`],
+      args: ['KEXTEND', key, owner, `${Math.max(ttlMs, promisedMs)}`],
     };
     const complete = (reply: Reply): void => {
       if (!this.#has(lock)) return;

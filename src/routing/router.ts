@@ -168,7 +168,12 @@ export class Router {
         if (waitMs !== undefined || isSessionLock(command, args)) {
           return this.#submitCancellable(context, client, { command, args }, waitMs);
         }
-        const request = this.#submit(context, new Request(workOf(session, args), command), share);
+        const work = workOf(session, args);
+        const extension =
+          command.name === 'kextend' && session.author !== ''
+            ? this.#connectionLocks.extensionOf(session, work, command)
+            : undefined;
+        const request = this.#submit(context, extension ?? new Request(work, command), share);
         if (command.name === 'kunlock')
           this.#connectionLocks.forgetReleased(session, args, request);
         return request;

@@ -176,13 +176,6 @@ export class KeepAlive {
   }
 }
 
-/** Returns whether a connection has failed without the client learning of it. */
-export function isTimeout(failure: Error): boolean {
-  // The kernel reports the last ICMP error instead, if there was one.
-  const codes: readonly unknown[] = ['ETIMEDOUT', 'EHOSTUNREACH', 'ENETUNREACH'];
-  return 'code' in failure && codes.includes(failure.code);
-}
-
 /** After the idle time, Node.js has the kernel send ten probes, a second apart. */
 const probingMs = 10_000;
 

@@ -4,7 +4,6 @@ import { Connection, type ConnectionOrigin } from '../connection/connection.ts';
 import type { Socket } from '../connection/replies.ts';
 import type { ConnectionServices } from '../connection/services.ts';
 import type { ClientEnd } from '../http/connection.ts';
-import { isTimeout } from './keep-alive.ts';
 
 /**
  * Creates the connection for a TCP, TLS or in-memory stream.
@@ -24,10 +23,7 @@ export function connectStream(
   });
   stream.on('end', () => connection.endInput());
   stream.on('drain', () => connection.drained());
-  stream.on('error', (failure) => {
-    connection.hasTimedOut = isTimeout(failure);
-    connection.loseSocket('connection error');
-  });
+  stream.on('error', () => connection.loseSocket('connection error'));
   stream.on('close', () => connection.loseSocket('closed by the client'));
   return connection;
 }

@@ -202,7 +202,7 @@ describe('faults', () => {
     });
   });
 
-  test('an unconfirmed restore, or one of a missing or truncated backup, changes nothing', async () => {
+  test('a restore without a yes, or of a missing or cut backup, changes nothing', async () => {
     const before = await podIds();
     await underLoad(async () => {
       await expect(paste('kubernetes-restore')).rejects.toThrow('locks.backup is not a file');

@@ -3,6 +3,7 @@ import { classes } from './classes.ts';
 import { clientMutants } from './client-mutants.ts';
 import { connectionMutants } from './connection-mutants.ts';
 import { containmentMutants } from './containment-mutants.ts';
+import { departureMutants } from './departure-mutants.ts';
 import { divergenceMutants } from './divergence-mutants.ts';
 import { doctorMutants } from './doctor-mutants.ts';
 import { electionMutants } from './election-mutants.ts';
@@ -42,6 +43,7 @@ export const mutants: readonly Mutant[] = [
   ...divergenceMutants,
   ...successionMutants,
   ...recoveryMutants,
+  ...departureMutants,
   ...doctorMutants,
   ...containmentMutants,
 ];

@@ -14,6 +14,7 @@ export function openCatcher(options: CatcherOptions): Promise<RunSeed> {
   if (options.catcher === 'divergence') return openDivergence();
   if (options.catcher === 'succession') return openSuccession();
   if (options.catcher === 'recovery') return openRecovery();
+  if (options.catcher === 'departures') return openDepartures();
   if (options.catcher === 'story' && options.story) return openStory(options.story);
   if (options.catcher === 'comparison') return openComparison(options);
   return options.catcher === 'core' ? openCore() : openSimulator(options);
@@ -60,6 +61,11 @@ async function openRouting(): Promise<RunSeed> {
 async function openDivergence(): Promise<RunSeed> {
   const { runDivergence } = await import('../sim/scenarios/divergence.ts');
   return catcherOf(runDivergence);
+}
+
+async function openDepartures(): Promise<RunSeed> {
+  const { runDepartures } = await import('../sim/scenarios/departures.ts');
+  return catcherOf(runDepartures);
 }
 
 async function openRecovery(): Promise<RunSeed> {

@@ -15,8 +15,8 @@ export interface Edit {
  * careless clients, one sick part at a time, clock-based tokens, delayed lock clients, waits with
  * `ASYNC` or the real client, or random tests of the Raft core alone, or of routing on nodes whose
  * disks never fail, or the comparison with separate Redis servers, or commands that throw at each
- * of their writes, or a simulated cluster with a wrong replica, with a successor or with old
- * data, or one scripted race.
+ * of their writes, or a simulated cluster with a wrong replica, with a successor, with old
+ * data or with clients that leave, or one scripted race.
  */
 export const catchers = [
   'simulator',
@@ -34,6 +34,7 @@ export const catchers = [
   'divergence',
   'succession',
   'recovery',
+  'departures',
   'story',
 ] as const;
 

@@ -268,12 +268,6 @@ describe.each([
       talk(client, ...lines);
       expect(stateOf(cluster, 'a')).toBe('me +1');
     });
-
-    test('after a release on another connection', () => {
-      const { cluster } = startWaiting();
-      talk(cluster.node(nodeId).open(), 'KUNLOCK a x');
-      expect(stateOf(cluster, 'a')).toBe('me +1');
-    });
   });
 
   describe('is cancelled by a release', () => {

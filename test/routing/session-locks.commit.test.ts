@@ -251,6 +251,44 @@ describe('KLOCK with SESSION', () => {
   });
 });
 
+describe.each([1, 2])('after KEXTEND on the connection of a lock with SESSION to node %i', (id) => {
+  function extendBy(ms: number, mode = ''): readonly [SmallCluster, Client] {
+    const cluster = new SmallCluster().lead(1);
+    const client = cluster.node(id).open();
+    askAs(cluster, client, lock + mode);
+    expect(askAs(cluster, client, `KEXTEND a me ${ms}`)).toBe(1);
+    return [cluster, client];
+  }
+
+  test.each([1, ttlMs, 3 * ttlMs])('by %i ms, the node keeps extending', (ms) => {
+    for (const mode of ['', ' SHARED', ' LIMIT 2']) {
+      const [cluster, client] = extendBy(ms, mode);
+      cluster.run(6 * ttlMs);
+      expect([client.isOpen, ask(cluster, 'KLOCK a next 1000')]).toEqual([true, null]);
+      client.close();
+      cluster.settle();
+      expect(ask(cluster, 'EXISTS a')).toBe(0);
+    }
+  });
+
+  test.each(['disconnect', 'cut'])('a %s ends the lease no sooner than asked for', (fault) => {
+    const [cluster, client] = extendBy(5 * ttlMs);
+    cluster.lead(3).run(ttlMs);
+    if (fault === 'cut') cluster.isolate(id);
+    else client.close();
+    const read = (): unknown => askAs(cluster, cluster.node(3).open(), 'GET a');
+    cluster.run(3.5 * ttlMs);
+    expect(read()).toBe('me');
+    cluster.run(ttlMs);
+    expect(read()).toBeNull();
+  });
+
+  test("another owner's extension is refused", () => {
+    const [cluster, client] = extendBy(1);
+    expect(askAs(cluster, client, 'KEXTEND a you 9000')).toBeNull();
+  });
+});
+
 /** Has another client wait for the lock, and checks that it never holds it beside the first. */
 function expectClosedFirst(cluster: SmallCluster, holder: Client): void {
   const next = cluster.node(1).open().say('KLOCK a next 60000 WAIT 60000');
@@ -356,10 +394,11 @@ describe('the connection of a lock with SESSION', () => {
       });
 
       test.each([
-        ...['KUNLOCK a me', 'KMUNLOCK 1 a me', 'KEXTEND a me 9000'].flatMap((line) => [
+        ...['KUNLOCK a me', 'KMUNLOCK 1 a me'].flatMap((line) => [
           [line, 'the same'],
           [line, 'another'],
         ]),
+        ['KEXTEND a me 9000', 'another'],
         ['DEL a', 'the same'],
       ])('stays open after %s on %s connection', (line = '', connection) => {
         const [cluster, client] = hold();
@@ -380,7 +419,7 @@ describe('the connection of a lock with SESSION', () => {
         askAs(cluster, client, line);
         cluster.run(4 * ttlMs);
         expect(client.isOpen).toBe(true);
-        expect(ask(cluster, 'GET a')).toBe(line === lock ? 'me' : null);
+        expect(ask(cluster, 'GET a')).toBe(/^(KLOCK|KEXTEND)/.test(line) ? 'me' : null);
       },
     );
 
@@ -494,16 +533,36 @@ describe('KLOCK with SESSION HEARTBEAT', () => {
     expect(ask(cluster, 'GET c')).toBe('me');
   });
 
-  test('the lock expires instead of being released if the connection times out', () => {
+  test.each([1, 2])('the lock outlives a broken connection to node %i until it expires', (id) => {
     const cluster = new SmallCluster().lead(1);
-    const { client } = openAt(cluster, 2);
+    const { client } = openAt(cluster, id);
     askAs(cluster, client, beating);
-    Object.assign(client.session.connection, { hasTimedOut: true });
     client.close();
     cluster.run(ttlMs - 2 * tickMs);
     expect(ask(cluster, 'GET a')).toBe('me');
     cluster.run(4 * tickMs);
     expect(ask(cluster, 'GET a')).toBeNull();
+  });
+
+  test.each(['', ' WAIT 60000'])('a grant whose token was never sent is released%s', (wait) => {
+    const cluster = new SmallCluster().lead(1);
+    const { client } = openAt(cluster, 2);
+    client.say(beating + wait);
+    cluster.node(2).endTurn();
+    client.close();
+    cluster.settle();
+    expect(ask(cluster, 'KLOCK a next 60000')).toBe(2);
+  });
+
+  test.each(['', ' WAIT 60000'])('an unanswered repetition releases nothing%s', (wait) => {
+    const cluster = new SmallCluster().lead(1);
+    const { client } = openAt(cluster, 2);
+    askAs(cluster, client, beating);
+    client.say(beating + wait);
+    cluster.node(2).endTurn();
+    client.close();
+    cluster.run(ttlMs - 2 * tickMs);
+    expect(ask(cluster, 'GET a')).toBe('me');
   });
 
   test('the option needs SESSION', () => {

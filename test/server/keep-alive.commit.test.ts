@@ -3,7 +3,7 @@ import { readFileSync } from 'node:fs';
 import { type AddressInfo, connect, createServer, Socket } from 'node:net';
 import { networkInterfaces } from 'node:os';
 import { afterEach, describe, expect, onTestFinished, test, vi } from 'vitest';
-import { isTimeout, KeepAlive } from '../../src/server/keep-alive.ts';
+import { KeepAlive } from '../../src/server/keep-alive.ts';
 import { keyOf, parseRows, readBacklogs } from '../../src/server/tcp-table.ts';
 
 afterEach(() => void vi.useRealTimers());
@@ -31,7 +31,7 @@ function watched(seconds: number, attemptsAt: (ms: number) => number | undefined
     },
   });
   socket.on('error', (failure) => {
-    state.timedOut = isTimeout(failure);
+    state.timedOut = 'code' in failure && failure.code === 'ETIMEDOUT';
   });
   const keepAlive = new KeepAlive({
     seconds: () => state.seconds,

@@ -48,6 +48,19 @@ test.each([
   );
 });
 
+test.each([[['QUIT']], [['KUNLOCK', 'kept', 'me']]])(
+  '%j frees a lock that a disconnect would keep',
+  async (line) => {
+    const client = await Connection.open(server.port);
+    const lock = ['KLOCK', 'kept', 'me', lockMs, 'SESSION', 'HEARTBEAT'];
+    const replies = await client.sendAll([lock, ['KEXTEND', 'kept', 'me', lockMs]]);
+    expect(replies).toEqual([expect.any(Number), replies[0]]);
+    await client.send(...line);
+    await expect.poll(() => other.send('GET', 'kept')).toBeNull();
+    client.close();
+  },
+);
+
 test('a client that holds a lock with SESSION has no idle timeout', async () => {
   const client = await open();
   const idle = await Connection.open(server.port);

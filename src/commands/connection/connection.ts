@@ -328,6 +328,7 @@ export const quit: Command = {
   arguments: [],
   runs: 'session',
   execute: ({ session }) => {
+    session.hasQuit = true;
     session.connection.closeAfterReply();
     return OK;
   },

@@ -353,7 +353,7 @@ function parseEphemeral(context: KeyContext, args: readonly ByteString[], at: nu
 /**
  * `KEXTEND key owner ttl-ms [EPHEMERAL]`. Replaces the expiry. As with PEXPIRE, the new expiry can
  * be earlier than the old one. Nodes extend the locks of their clients with it (`KLOCK … SESSION`),
- * and name the request that acquired the lock.
+ * and name the request that acquired the lock. Such an extension never shortens the lease.
  */
 const kextend: Command = {
   name: 'kextend',
@@ -381,7 +381,9 @@ const kextend: Command = {
     if (isForNode && (hold === undefined || !keyspace.isOwnGrant(hold))) return NULL;
     if (!isLock(lease)) return WRONG_TYPE;
     if (hold === undefined) return NULL;
-    return integer(keyspace.extend(lease, owner, expiresAtMs));
+    // The node's extension may overtake a longer one of the holder, on which that relies.
+    const untilMs = isForNode ? Math.max(expiresAtMs, hold.expiresAtMs) : expiresAtMs;
+    return integer(keyspace.extend(lease, owner, untilMs));
   },
 };
 

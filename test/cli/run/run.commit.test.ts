@@ -64,6 +64,8 @@ function startWaiting(
   const running = new RunningProcess({
     command: [...fencepost, '--', 'sh', '-c', script],
     env: { FENCEPOST_PORT: String(port) },
+    // At a terminal, `run` would leave it to the terminal to send SIGINT to the job.
+    ownSession: true,
   });
   started.push(running);
   return running;

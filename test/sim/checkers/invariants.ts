@@ -248,6 +248,9 @@ type ScenarioInvariant =
   | 'a recovery period refuses with TRYAGAIN'
   | 'a copied minority begins no recovery period'
   | 'a copy is accepted'
+  | 'a lock with SESSION lasts as long as the server has promised'
+  | "a release ends its owner's wait"
+  | 'a release that frees a lease ends no wait'
   | 'a replaced cluster stays dead'
   | 'a drill never stops production'
   | 'every node dials a new member';

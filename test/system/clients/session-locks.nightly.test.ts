@@ -66,7 +66,14 @@ async function elect(id: number): Promise<{ term: number; signal: AbortSignal }>
   const AsyncFunction = Object.getPrototypeOf(async () => {}).constructor;
   return await new Promise((start, reject) => {
     const address = { host: '127.0.0.1', port: group.place(id).port };
-    const variables = { Redis, randomUUID, sleep, ttlMs, ...address, scheduler: { start } };
+    const variables = {
+      Redis,
+      randomUUID,
+      sleep,
+      ttlMs,
+      ...address,
+      scheduler: { start, stop() {} },
+    };
     new AsyncFunction(...Object.keys(variables), code)(...Object.values(variables)).catch(reject);
   });
 }
