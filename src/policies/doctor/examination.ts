@@ -221,8 +221,13 @@ export class Examination {
     const { caller } = this.#work;
     const { nowMs } = this.keyspace;
     const isRefused = recent.wasRefused(caller, lease.key, nowMs);
-    // A throttle sends SETNX and then EXPIRE, whether or not SETNX has succeeded.
-    if (isRefused && keepsOwner) return false;
+    const suspicion = this.#findSuspicion(lease, change);
+    // A throttle sends SETNX and then EXPIRE, whether or not SETNX has succeeded. A refusal before
+    // the lapsed lease began belongs to an earlier job of a pool.
+    const lapsedAgeMs = suspicion && nowMs - grantedAtMs(suspicion.lapse.lease);
+    if (isRefused && keepsOwner && recent.wasRefused(caller, lease.key, nowMs, lapsedAgeMs)) {
+      return false;
+    }
 
     // StackExchange.Redis compares the owner between WATCH and MULTI, through any connection.
     // That stops a lapsed holder, unless all holders have the same owner.
@@ -232,7 +237,6 @@ export class Examination {
 
     // A lapsed holder: a ShedLock job outlasts its lease, and then deletes the lock of the next
     // job.
-    const suspicion = this.#findSuspicion(lease, change);
     if (suspicion !== undefined) {
       this.#report.taken(suspicion, lease, change);
       return true;

@@ -394,3 +394,9 @@ test('a deletion leaves no note while keys like it lapse too often', () => {
   expect(clinic.mailer.say('DEL k')).toBe(1);
   expect(notes).toEqual([]);
 });
+
+test("a refusal of a pool's earlier job doesn't excuse its lapsed EXPIRE", () => {
+  const { clinic } = play(`b SET k x NX PX 9000; u SET k y NX PX 200; b DEL k; 100;
+    u2 SET k A NX PX 200; 400; b SET k B NX PX 9000; u PEXPIRE k 200`);
+  expect(clinic.summary()).toEqual(['lock-taken-away 1']);
+});
