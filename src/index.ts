@@ -3,7 +3,7 @@ export { FencepostError } from './base/errors.ts';
 export { displayText, encodeText } from './base/lossless-text.ts';
 export { type AcquireOptions, type ClientOptions, FencepostClient } from './client/client.ts';
 export type { LockEvent } from './client/diagnostics.ts';
-export type { ElectionOptions } from './client/election.ts';
+export type { ElectionOptions, ObserveOptions } from './client/election.ts';
 export {
   ClusterDownError,
   LockLostError,

@@ -12,7 +12,13 @@ import {
 import { findLoginUser } from './connection/denials.ts';
 import { Databases } from './databases.ts';
 import { publish } from './diagnostics.ts';
-import { type Candidate, type ElectionOptions, elect, observe } from './election.ts';
+import {
+  type Candidate,
+  type ElectionOptions,
+  elect,
+  type ObserveOptions,
+  observe,
+} from './election.ts';
 import { LockLostError, LockTimeoutError, ReplyError } from './errors.ts';
 import { findBlocker, findLock } from './holders.ts';
 import { type Confirmation, Lease } from './lease.ts';
@@ -31,8 +37,8 @@ import {
 } from './options/option-values.ts';
 import { type ClientOptions, readSettings } from './options/settings.ts';
 import { findValue } from './owners.ts';
-import { closedError, type Nodes } from './routing/nodes.ts';
-import { Trace } from './routing/request.ts';
+import { closedError, type Nodes, replyMsDefault } from './routing/nodes.ts';
+import { type TimeLimit, Trace } from './routing/request.ts';
 import { runtime } from './runtime.ts';
 import {
   type AcquireOptions,
@@ -216,9 +222,13 @@ export class FencepostClient {
   }
 
   /** Yields the leader of an election now and after each change; null while there is none. */
-  observe(name: Bytes, signal?: AbortSignal): AsyncGenerator<LockInfo | null, void, undefined> {
+  observe(
+    name: Bytes,
+    signal?: AbortSignal,
+    options: ObserveOptions = {},
+  ): AsyncGenerator<LockInfo | null, void, undefined> {
     const ended = signal ? readSignal(signal, 'signal') : undefined;
-    return observe(this.#candidate(), readText(name, 'name'), ended);
+    return observe(this.#candidate(), readText(name, 'name'), ended, options);
   }
 
   /**
@@ -262,13 +272,14 @@ export class FencepostClient {
   /** Keeps an election in the current database: in another one, it would elect a second leader. */
   #candidate(): Candidate {
     const nodes = this.#databases.selected;
+    const limitMs = Number.isFinite(nodes.replyMsMax) ? nodes.replyMsMax : replyMsDefault;
     return {
       acquire: (name, options, value) =>
         this.#acquireOrThrow(
           nodes,
           readTerms(name, options, { clientName: this.#name, election: { value } }),
         ),
-      get: (name) => this.#get(nodes, name),
+      get: (name, { isBackground }) => this.#get(nodes, name, { limitMs, isBackground }),
       closed: this.#closer.signal,
       get isClosed() {
         return nodes.isClosed;
@@ -276,9 +287,9 @@ export class FencepostClient {
     };
   }
 
-  async #get(nodes: Nodes, name: Bytes): Promise<LockInfo | null> {
+  async #get(nodes: Nodes, name: Bytes, limit?: TimeLimit): Promise<LockInfo | null> {
     this.#checkDatabase?.();
-    const lock = await findLock(nodes, readText(name, 'name'));
+    const lock = await findLock(nodes, readText(name, 'name'), limit);
     const value = lock && findValue(lock.owner);
     return lock !== null && typeof value === 'string' ? { ...lock, value } : lock;
   }

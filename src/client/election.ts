@@ -1,5 +1,6 @@
+import { messageOf } from '../base/errors.ts';
 import type { AcquireOptions, FencepostClient } from './client.ts';
-import { LockLostError } from './errors.ts';
+import { LockLostError, quoted, ReplyError } from './errors.ts';
 import type { Lock } from './lock.ts';
 import type { LockInfo } from './lock-info.ts';
 import {
@@ -12,14 +13,25 @@ import {
 import { isTemporary } from './routing/failures.ts';
 import { onAbort, pause, randomPauseMs, stayAlive } from './timers.ts';
 
-export interface ElectionOptions {
+export interface ObserveOptions {
+  /**
+   * Called once for each outage, with its error. The client keeps trying. Without this callback, it
+   * emits a process warning.
+   */
+  readonly onError?: (failure: unknown) => unknown;
+}
+
+export interface ElectionOptions extends ObserveOptions {
   /**
    * Called when this client becomes the leader. Stop leading as soon as `lock.signal` aborts. The
    * client remains the leader when the callback returns. If it throws, the client resigns, and
    * `elect` rejects. After `lock.release()` or a handover, the client is a candidate again.
    */
   readonly onElected: (lock: Lock) => unknown;
-  /** Called with a `LockLostError` when this client is no longer the leader. */
+  /**
+   * Called with a `LockLostError` when this client has to stop leading. Unless the lock was lost or
+   * handed over, the client keeps it until `onElected` and `onLost` have returned.
+   */
   readonly onLost?: (reason: unknown) => unknown;
   /** Ends the candidacy. A leader resigns once `onElected` and `onLost` have returned. */
   readonly signal?: AbortSignal;
@@ -31,7 +43,10 @@ export interface ElectionOptions {
 
 const ttlMsDefault = 10_000;
 
+const observeReaders = { onError: readFunction };
+
 const electionReaders = {
+  ...observeReaders,
   onElected: readFunction,
   onLost: readFunction,
   signal: readSignal,
@@ -39,13 +54,18 @@ const electionReaders = {
   value: readText,
 };
 
-export interface Candidate extends Pick<FencepostClient, 'get' | 'isClosed'> {
+export interface Candidate extends Pick<FencepostClient, 'isClosed'> {
   /** Aborts when the client is closed. */
   readonly closed: AbortSignal;
   acquire(name: string, options: AcquireOptions, value: string | undefined): Promise<Lock>;
+  /** Fails in an outage, even if the client has no timeout. */
+  get(name: string, options: { readonly isBackground: boolean }): Promise<LockInfo | null>;
 }
 
 const observationMs = 1_000;
+
+/** A standby's wait never fails, so it asks at this interval whether the server still replies. */
+const standbyCheckMs = 5_000;
 
 export async function elect(
   client: Candidate,
@@ -53,15 +73,24 @@ export async function elect(
   options: ElectionOptions,
 ): Promise<void> {
   const given = readOptions(options, electionReaders, 'elect');
-  const { onLost, signal, value, ttlMs = ttlMsDefault } = given;
+  const { onLost, onError, signal, value, ttlMs = ttlMsDefault } = given;
   const onElected = readFunction(options?.onElected, 'onElected');
   while (!signal?.aborted) {
-    const lock = await client
-      .acquire(name, { ttlMs, waitMs: Number.POSITIVE_INFINITY, ...(signal && { signal }) }, value)
-      .catch((failure: unknown) => {
-        if (!signal?.aborted && !client.isClosed) throw failure;
-      });
-    if (lock === undefined) return;
+    const waiting = new AbortController();
+    const stopListening = onAbort(signal, () => waiting.abort(signal?.reason));
+    const outages = new Outages(`the standby of ${quoted(name)}`, onError);
+    checkServer(client, name, outages, waiting.signal).catch((failure) => waiting.abort(failure));
+    let lock: Lock;
+    try {
+      const terms = { ttlMs, waitMs: Number.POSITIVE_INFINITY, signal: waiting.signal };
+      lock = await client.acquire(name, terms, value);
+    } catch (failure) {
+      if (signal?.aborted || client.isClosed) return;
+      throw failure;
+    } finally {
+      stopListening();
+      waiting.abort();
+    }
     await serveTerm(client, lock, { onElected, onLost, signal });
     // Let another candidate take over.
     await pause(randomPauseMs(), signal);
@@ -71,19 +100,76 @@ export async function elect(
 export async function* observe(
   client: Candidate,
   name: string,
-  signal?: AbortSignal,
+  signal: AbortSignal | undefined,
+  options: ObserveOptions,
 ): AsyncGenerator<LockInfo | null, void, undefined> {
+  const { onError } = readOptions(options, observeReaders, 'observe');
+  const outages = new Outages(`the observer of ${quoted(name)}`, onError);
+  const isOver = (): boolean => signal?.aborted === true || client.isClosed;
   let last: LockInfo | null | undefined;
-  while (!signal?.aborted) {
-    const leader = await client.get(name).catch((failure: unknown) => {
+  while (!isOver()) {
+    const leader = await client.get(name, { isBackground: false }).catch(async (failure) => {
       if (!isTemporary(failure)) throw failure;
-      return last;
+      if (!isOver()) await outages.report(failure);
+      return undefined;
     });
-    if (signal?.aborted || client.isClosed) return;
-    // Before the first reply, `last` is undefined, so that a missing leader is reported as well.
-    if (leader !== undefined && (last === undefined || leader?.token !== last?.token)) yield leader;
-    last = leader;
+    if (isOver()) return;
+    if (leader !== undefined) {
+      outages.end();
+      // A server that has lost its data may give a new leader an old token.
+      const isSame = leader?.token === last?.token && leader?.owner === last?.owner;
+      // Before the first reply, `last` is undefined, so that a missing leader is reported as well.
+      if (last === undefined || !isSame) yield leader;
+      last = leader;
+    }
     await pause(observationMs, signal);
+  }
+}
+
+/** Reports only the first failure of each outage. */
+class Outages {
+  readonly #subject: string;
+  readonly #onError: ObserveOptions['onError'];
+  #isReported = false;
+
+  constructor(subject: string, onError: ObserveOptions['onError']) {
+    this.#subject = subject;
+    this.#onError = onError;
+  }
+
+  /** @throws the error of `onError` */
+  async report(failure: unknown): Promise<void> {
+    if (this.#isReported) return;
+    this.#isReported = true;
+    if (this.#onError !== undefined) return void (await this.#onError(failure));
+    const cause = failure instanceof Error && failure.cause ? `: ${messageOf(failure.cause)}` : '';
+    const message = `${this.#subject} can't reach the lock server, and keeps trying: ${messageOf(failure)}`;
+    process.emitWarning(message + cause, { type: 'FencepostWarning', code: 'OUTAGE' });
+  }
+
+  end(): void {
+    this.#isReported = false;
+  }
+}
+
+/** Reports the outages of a standby until `end` aborts. Rejects if `onError` throws. */
+async function checkServer(
+  client: Candidate,
+  name: string,
+  outages: Outages,
+  end: AbortSignal,
+): Promise<void> {
+  for (;;) {
+    await pause(standbyCheckMs, end);
+    if (end.aborted) return;
+    try {
+      await client.get(name, { isBackground: true });
+      outages.end();
+    } catch (failure) {
+      // A standby needs no permission for this check, and the refusal shows that a node replies.
+      if (failure instanceof ReplyError && !isTemporary(failure)) outages.end();
+      else if (!end.aborted && !client.isClosed) await outages.report(failure);
+    }
   }
 }
 
@@ -91,44 +177,54 @@ type Term = Pick<ElectionOptions, 'onElected'> & {
   readonly [Name in 'onLost' | 'signal']: ElectionOptions[Name] | undefined;
 };
 
-/** Leads until the lock has ended and the callbacks have returned, and then releases the lock. */
+/** Leads until it has to stop and the callbacks have returned, and only then releases the lock. */
 async function serveTerm(
   client: Candidate,
   lock: Lock,
   { onElected, onLost, signal }: Term,
 ): Promise<void> {
-  const resign = () => lock.lose('closed', signal?.reason);
+  const ended = lock.beginTerm();
+  const resign = () => lock.askToStop(signal?.reason);
   const stopListening = onAbort(signal, resign);
-  // The signal stays quiet if the leader releases its lock, or hands it over.
-  const lost = lock
-    .untilEnded()
-    .then(() => lock.signal.reason ?? new LockLostError(lock.name, 'closed'));
   if (signal?.aborted) resign();
   const lead = async () => {
     try {
       await onElected(lock);
     } catch (failure) {
-      // A callback that passes on `lock.signal` usually throws when the lock is lost.
-      if (lock.signal.aborted) return;
-      lock.lose('closed', failure);
+      // A callback that passes on `lock.signal` usually throws when that aborts. But one that has
+      // released in a `finally` block has aborted the signal because of its error.
+      const isAborted = lock.signal.aborted;
+      if (isAborted && ((await ended) !== 'released' || isAbortOf(lock.signal, failure))) return;
+      lock.askToStop(failure);
       throw failure;
     }
   };
-  // After a release, no signal can stop `onElected`, so it must not outlast the election.
+  // A leader may give its lock away, and never return from `onElected`. That callback must not
+  // outlast the election, unless it may still be working under a lease that this client extends.
   const term = new AbortController();
-  const abandoned = lost.then(() =>
-    untilAborted(lock.signal.aborted ? [] : [signal, client.closed], term.signal),
-  );
+  const endings = {
+    aborted: [],
+    released: [client.closed],
+    'handed-over': [signal, client.closed],
+  };
+  const abandoned = ended.then((end) => untilAborted(endings[end], term.signal));
   const results = await stayAlive(() =>
     Promise.allSettled([
       Promise.race([lead(), abandoned]),
-      lost.then((reason) => onLost?.(reason)),
+      // The signal stays quiet after a handover.
+      ended.then(() => onLost?.(lock.signal.reason ?? new LockLostError(lock.name, 'closed'))),
     ]),
   );
   stopListening();
   term.abort();
-  await lock[Symbol.asyncDispose]();
+  await lock.endTerm();
   for (const result of results) if (result.status === 'rejected') throw result.reason;
+}
+
+/** Returns whether a function that was given this signal has thrown because of it. */
+function isAbortOf({ reason }: AbortSignal, failure: unknown): boolean {
+  if (failure === reason) return true;
+  return failure instanceof Error && (failure.cause === reason || failure.name === 'AbortError');
 }
 
 /** Resolves when one of the signals aborts. Stops listening, and never resolves, after `end`. */

@@ -83,7 +83,7 @@ function describeHolder(holder: LockInfo | null | undefined): string {
  *   or because `maxHoldMs` was reached.
  * - `forced`: another client released the lock, for example an operator with `KFORCE`.
  * - `unconfirmed`: no node confirmed an extension in time. The server may still keep the lock.
- * - `closed`: this client was closed, resigned from an election, or failed to hand the lock over.
+ * - `closed`: this client was closed, stepped down in an election, or failed to hand the lock over.
  */
 export type LossReason = 'expired' | 'forced' | 'unconfirmed' | 'closed';
 

@@ -1,5 +1,6 @@
 import { type LockInfo, lockInfoOf } from './lock-info.ts';
 import type { Nodes } from './routing/nodes.ts';
+import type { TimeLimit } from './routing/request.ts';
 
 /** The caller's time is already over, so the error doesn't wait long for the holder's name. */
 const lookupMsMax = 1_000;
@@ -10,9 +11,9 @@ const lookupsByNodes = new WeakMap<Nodes, Map<string, Promise<LockInfo | null>>>
 export async function findLock(
   nodes: Nodes,
   name: string,
-  limitMs = nodes.replyMsMax,
+  limit: TimeLimit = { limitMs: nodes.replyMsMax },
 ): Promise<LockInfo | null> {
-  const { reply } = await nodes.request(['KGET', name], { key: name, limitMs, names: [name] });
+  const { reply } = await nodes.request(['KGET', name], { key: name, names: [name], ...limit });
   return lockInfoOf(reply, name);
 }
 
@@ -30,7 +31,7 @@ export async function findBlocker(
   const lookUp = (name: string): Promise<LockInfo | null | undefined> => {
     const limitMs = Math.min(lookupMsMax, nodes.replyMsMax);
     const lookup =
-      lookups.get(name) ?? findLock(nodes, name, limitMs).finally(() => lookups.delete(name));
+      lookups.get(name) ?? findLock(nodes, name, { limitMs }).finally(() => lookups.delete(name));
     lookups.set(name, lookup);
     return lookup.catch(() => undefined);
   };

@@ -8,7 +8,7 @@ import type { Leftover } from './routing/backlog.ts';
 import { isTemporary } from './routing/failures.ts';
 import { type LaneName, patienceMsMax } from './routing/lane.ts';
 import { closedError, type Nodes, replyMsDefault } from './routing/nodes.ts';
-import { type RequestOptions, Trace } from './routing/request.ts';
+import { type TimeLimit, Trace } from './routing/request.ts';
 import type { Node } from './routing/topology.ts';
 import { runtime } from './runtime.ts';
 import { pause } from './timers.ts';
@@ -36,8 +36,6 @@ export interface Confirmation {
   /** The node that has granted the lease. */
   readonly node?: Node;
 }
-
-type TimeLimit = Pick<RequestOptions, 'limitMs' | 'sinceMs' | 'isBackground'>;
 
 /**
  * The holder trusts a lease only for this fraction of its time to live, to allow for clock drift.

@@ -18,6 +18,9 @@ export interface LockOptions {
   readonly onEnd: (lock: Lock) => void;
 }
 
+/** Why the leader of an election has to stop. */
+export type TermEnd = 'aborted' | 'released' | 'handed-over';
+
 /** A lock that this client holds, and extends until it is released. */
 export class Lock implements AsyncDisposable {
   /** The name of the lock; if there are several, the first one. */
@@ -29,13 +32,16 @@ export class Lock implements AsyncDisposable {
    * lease expired can't do damage.
    */
   readonly token: number;
-  /** Aborts with a `LockLostError` as soon as the lock can no longer be trusted. */
+  /** Aborts with a `LockLostError` if the lock can no longer be trusted, or a leader has to stop. */
   readonly signal: AbortSignal;
   readonly #lease: Lease;
   readonly #aborter = new AbortController();
   readonly #heldSinceMs = runtime.nowMs();
   readonly #holdEndMs: number;
-  #onEnd: (lock: Lock) => void;
+  readonly #onEnd: (lock: Lock) => void;
+  /** Set while the lock belongs to the leader of an election. */
+  #onTermEnd: ((end: TermEnd) => void) | undefined;
+  #isLost = false;
   #grant: Confirmation;
   /** Why the extensions since the last grant have failed. */
   #failure: unknown;
@@ -66,19 +72,25 @@ export class Lock implements AsyncDisposable {
    * not after the computer was asleep.
    */
   get trustedMs(): number {
-    if (this.#isOver) return 0;
-    const untilHoldEndMs = this.#holdEndMs - runtime.nowMs();
-    return Math.max(0, Math.min(this.#lease.trustedMs(this.#grant), untilHoldEndMs));
+    return this.signal.aborted ? 0 : this.#leaseMs;
   }
 
   /**
    * Releases the lock. If no node replies within the client's `timeoutMs`, the promise rejects. The
    * client then keeps trying in the background, unless the caller has chosen the owner.
    *
+   * In an election, it aborts `signal` and resolves at once. The lease then ends when `onElected` and
+   * `onLost` have returned.
+   *
    * @returns false if it had already been lost
    * @throws FencepostError NO_REPLY, or the server's error
    */
   release(): Promise<boolean> {
+    if (this.#onTermEnd !== undefined && this.#released === undefined) {
+      const wasHeld = this.#leaseMs > 0;
+      this.#abort(new LockLostError(this.name, 'closed'), 'released');
+      return Promise.resolve(wasHeld);
+    }
     this.#released ??= this.#release();
     return this.#released;
   }
@@ -94,7 +106,7 @@ export class Lock implements AsyncDisposable {
   async handOver(options: { readonly ttlMs: number }): Promise<Handover> {
     const { ttlMs } = readOptions(options, { ttlMs: readPositive }, 'handOver');
     const transit = this.#lease.inTransit(readPositive(ttlMs, 'ttlMs'));
-    if (!this.#isOver && this.trustedMs === 0) this.lose('expired');
+    if (!this.#isOver && this.#leaseMs === 0) this.lose('expired');
     this.signal.throwIfAborted();
     if (this.#isOver) throw new LockLostError(this.name, 'closed');
     const passed = this.#passOn(transit);
@@ -114,28 +126,56 @@ export class Lock implements AsyncDisposable {
     const transit = this.#transit;
     const error = new LockLostError(this.name, reason, cause);
     this.#transit = undefined;
-    this.#publish('lose', { reason });
+    this.#isLost = true;
     this.#stop();
-    this.#aborter.abort(error);
+    this.#abort(error, 'aborted');
     // The caller of `handOver` doesn't expect to have to release the lock.
     if (transit !== undefined) for (const lease of [this.#lease, transit]) lease.giveUp(error);
   }
 
-  /** @internal Resolves once the lock was lost, released or handed over. */
-  untilEnded(): Promise<void> {
+  /** @internal Aborts the signal, but keeps extending the lock while its holder stops. */
+  askToStop(cause: unknown): void {
+    // The work has stopped before a handover.
+    if (this.#transit !== undefined) this.lose('closed', cause);
+    else if (!this.#isOver) this.#abort(new LockLostError(this.name, 'closed', cause), 'aborted');
+  }
+
+  /** @internal From now on, `release` only asks the holder to stop. Resolves when it has to. */
+  beginTerm(): Promise<TermEnd> {
+    if (this.signal.aborted) return Promise.resolve('aborted');
     return new Promise((resolve) => {
-      const onEnd = this.#onEnd;
-      this.#onEnd = (lock) => resolve(onEnd(lock));
-      if (this.#isOver) resolve();
+      this.#onTermEnd = resolve;
     });
   }
 
+  /** @internal Releases the lock of a leader that has stopped. Never rejects. */
+  async endTerm(): Promise<void> {
+    this.#onTermEnd = undefined;
+    await this[Symbol.asyncDispose]();
+  }
+
+  /** Whether the client has stopped extending the lease. */
   get #isOver(): boolean {
-    return this.#released !== undefined || this.signal.aborted;
+    return this.#released !== undefined || this.#isLost;
+  }
+
+  /** Like `trustedMs`, but also while the holder is stopping. */
+  get #leaseMs(): number {
+    if (this.#isOver) return 0;
+    const untilHoldEndMs = this.#holdEndMs - runtime.nowMs();
+    return Math.max(0, Math.min(this.#lease.trustedMs(this.#grant), untilHoldEndMs));
+  }
+
+  #abort(error: LockLostError, end: TermEnd): void {
+    if (this.signal.aborted) return;
+    if (end === 'released') this.#publish('release', {});
+    else this.#publish('lose', { reason: error.reason });
+    this.#onTermEnd?.(end);
+    this.#aborter.abort(error);
   }
 
   async #release(): Promise<boolean> {
-    const isTrusted = this.trustedMs > 0;
+    const isTrusted = this.#leaseMs > 0;
     this.#stop();
     if (!this.signal.aborted) this.#publish('release', {});
     const wasHeld = await this.#lease.release();
@@ -147,7 +187,7 @@ export class Lock implements AsyncDisposable {
     const sinceMs = runtime.nowMs();
     this.#transit = transit;
     this.#timer?.cancel();
-    this.#timer = runtime.afterMockable(this.trustedMs, () => this.lose('unconfirmed')).unref();
+    this.#timer = runtime.afterMockable(this.#leaseMs, () => this.lose('unconfirmed')).unref();
     try {
       // The doctor would take an extension that arrives after the handover for a late one.
       if (this.#extension !== undefined) await this.#lease.finishExtension(this.#extension);
@@ -166,6 +206,7 @@ export class Lock implements AsyncDisposable {
     this.#transit = undefined;
     this.#stop();
     this.#publish('release', {});
+    this.#onTermEnd?.('handed-over');
     // A failed node may still have an acquisition of the old lease.
     const { links, hasLostCopy } = this.#lease.trace;
     if (links.length > 0 || hasLostCopy) this.#lease.giveUp(undefined);
@@ -180,7 +221,7 @@ export class Lock implements AsyncDisposable {
   #scheduleExtension(): void {
     const { ttlMs } = this.#lease.options;
     const dueMs = this.#grant.sentAtMs + ttlMs * extensionFraction - runtime.nowMs();
-    this.#extendAfter(Math.min(dueMs, this.trustedMs));
+    this.#extendAfter(Math.min(dueMs, this.#leaseMs));
   }
 
   #extendAfter(delayMs: number): void {
@@ -196,7 +237,7 @@ export class Lock implements AsyncDisposable {
   /** Never rejects. */
   async #extend(): Promise<void> {
     const startMs = runtime.nowMs();
-    const limitMs = this.trustedMs;
+    const limitMs = this.#leaseMs;
     if (limitMs === 0) {
       const isTooLong = startMs >= this.#holdEndMs;
       const isUnconfirmed = this.#failure !== undefined && !isTooLong;
@@ -205,7 +246,7 @@ export class Lock implements AsyncDisposable {
     try {
       const grant = await this.#lease.extend(this.#grant, limitMs);
       if (this.#isOver) return;
-      if (grant === undefined) return this.lose(this.trustedMs > 0 ? 'forced' : 'expired');
+      if (grant === undefined) return this.lose(this.#leaseMs > 0 ? 'forced' : 'expired');
       this.#grant = grant;
       this.#failure = undefined;
       this.#publish('extend', { durationMs: runtime.nowMs() - startMs });
@@ -215,7 +256,7 @@ export class Lock implements AsyncDisposable {
       // A reply such as WRONGPASS explains more than the timeout of the last, shortest attempt.
       if (isFinalReply(failure) || !isFinalReply(this.#failure)) this.#failure = failure;
       // The server may accept the next attempt, even after an error such as OOM.
-      this.#extendAfter(Math.min(randomPauseMs(), this.trustedMs));
+      this.#extendAfter(Math.min(randomPauseMs(), this.#leaseMs));
     }
   }
 

@@ -533,29 +533,11 @@ test("the doctor doesn't blame a waiter that finds its grant expired", async () 
   expect(scene.cluster.world.findings.findingCount).toBe(0);
 });
 
-test.for(['release', 'handOver'] as const)('a leader runs again after %s', async (method) => {
-  const { scene, app } = await start(1);
-  const events: unknown[] = [];
-  const onElected = async (lock: Lock) => {
-    events.push('elected');
-    if (events.length > 1) return;
-    await lock[method]({ ttlMs: 500 });
-    events.push(lock.signal.aborted);
-  };
-  const onLost = () => events.push('lost');
-  const election = scene.begin(app, (client) => client.elect('leader', { onElected, onLost }));
-  await scene.wait(2_000);
-  await scene.run(app, (client) => client.close());
-  await scene.finish(election);
-  expect(events.filter((event) => event !== false)).toEqual(['elected', 'lost', 'elected', 'lost']);
-  expect([events.includes(false), app.process.handles.size]).toEqual([true, 0]);
-});
-
-test('an election ends although its leader has released the lock, and never returns', async () => {
-  const { scene, app } = await start(1);
-  const onElected = (lock: Lock) => new Promise(() => lock.release());
-  const election = scene.begin(app, (client) => client.elect('leader', { onElected }));
-  await scene.wait(1_000);
-  await scene.run(app, (client) => client.close());
-  expect([await scene.finish(election), app.process.handles.size]).toEqual([undefined, 0]);
+test('close sends its releases to a second node if the first one is frozen', async () => {
+  const { scene, app, acquire, stall } = await start(3);
+  const lock = await acquire(app, 'job');
+  stall(app, 60_000, 'both');
+  const closed = scene.run(app, (client) => Promise.all([lock.release(), client.close()]));
+  await closed;
+  expect(scene.heldKeys).toEqual([]);
 });

@@ -1,5 +1,5 @@
 import { beforeEach, expect, test, vi } from 'vitest';
-import { type Candidate, elect } from '../../src/client/election.ts';
+import { type Candidate, elect, observe } from '../../src/client/election.ts';
 import { ReplyError } from '../../src/client/errors.ts';
 import { Lease } from '../../src/client/lease.ts';
 import { Lock } from '../../src/client/lock.ts';
@@ -68,4 +68,13 @@ test('a leader that resigns releases its lock, although its work then throws', a
   await election;
   expect(onLost.mock.calls).toMatchObject([[{ reason: 'closed' }]]);
   expect(sent).toEqual(['KUNLOCK']);
+});
+
+test('an observer reports a new leader that has the token of the old one', async () => {
+  const owners = ['first', 'first', 'second'];
+  const client = { get: async () => ({ owner: owners.shift(), token }) } as unknown as Candidate;
+  const leaders = observe(client, 'k', undefined, {});
+  const seen = Promise.all([leaders.next(), leaders.next()]);
+  await vi.advanceTimersByTimeAsync(2_000);
+  expect((await seen).map(({ value }) => value?.owner)).toEqual(['first', 'second']);
 });

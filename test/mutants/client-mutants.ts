@@ -50,7 +50,7 @@ export const clientMutants: readonly Mutant[] = [
   mutant(
     'unconfirmed-lock-kept',
     "the signal doesn't abort if no node confirms an extension",
-    { file: lock, from: 'this.#extendAfter(Math.min(randomPauseMs(), this.trustedMs));', to: ';' },
+    { file: lock, from: 'this.#extendAfter(Math.min(randomPauseMs(), this.#leaseMs));', to: ';' },
     { ...stalls, workload: shortLeases },
   ),
   mutant(
@@ -58,8 +58,8 @@ export const clientMutants: readonly Mutant[] = [
     "the signal doesn't abort after a failed handover",
     {
       file: lock,
-      from: 'this.#aborter.abort(error);',
-      to: 'transit || this.#aborter.abort(error);',
+      from: "this.#abort(error, 'aborted');",
+      to: "transit || this.#abort(error, 'aborted');",
     },
     calm,
   ),
@@ -146,13 +146,9 @@ export const clientMutants: readonly Mutant[] = [
     { ...calm, workload: longLeases, knobs: { asyncWaitCountMax: 2, clientPollCountMax: 1 } },
   ),
   mutant(
-    'election-outlives-release',
-    "a leader's release doesn't end its term",
-    {
-      file: lock,
-      from: 'resolve(onEnd(lock))',
-      to: 'onEnd(lock) ?? (this.#released || resolve())',
-    },
+    'election-outlives-handover',
+    "a leader's handover doesn't end its term",
+    { file: lock, from: "this.#onTermEnd?.('handed-over');", to: ';' },
     calm,
   ),
   mutant('call-lets-process-exit', 'only a mocked timer keeps the process alive during a call', {

@@ -74,6 +74,11 @@ export class Link {
     return this.#state === 'silent';
   }
 
+  /** How long it has owed a reply without delivering one. */
+  get silentMs(): number {
+    return this.#silentMs;
+  }
+
   get isIdle(): boolean {
     return this.#unanswered.size + this.#waits.size === 0;
   }

@@ -33,6 +33,9 @@ const connectMsMax = 60_000;
 /** How long `close` waits for releases. Timers can be late, and it promises a second. */
 const closeMsMax = 950;
 
+/** `close` can't wait until a link counts as silent, so it tries the next node after this time. */
+const closePatienceMs = 250;
+
 /** A program that holds its locks for less time than this needs no connection for extensions. */
 const prepareMs = 100;
 
@@ -341,9 +344,19 @@ export class Nodes {
     for (const request of this.#paused) {
       if (request.resumeMs <= nowMs && this.#paused.delete(request)) this.#reroute(request);
     }
+    if (this.#state === 'closing') this.#hurryReleases();
     if (isBusy) return;
     this.#ticker.cancel();
     this.#ticker = undefined;
+  }
+
+  #hurryReleases(): void {
+    for (const request of this.#requests) {
+      const { copies, lane, heldCount } = request;
+      const isSent = copies.length > 0 && lane === undefined && heldCount === 0;
+      const isStuck = isSent && copies.every(({ link }) => link.silentMs >= closePatienceMs);
+      if (isStuck) this.#losePatience(request);
+    }
   }
 
   /** Asks for the current leaders, without waiting for the reply. */

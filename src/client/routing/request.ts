@@ -59,6 +59,8 @@ export interface RequestOptions {
   readonly wait?: QueueWish | undefined;
 }
 
+export type TimeLimit = Pick<RequestOptions, 'limitMs' | 'sinceMs' | 'isBackground'>;
+
 /** Lets `KLOCK` or `KMLOCK` join the server's queue if the lock is taken. */
 export interface QueueWish {
   readonly endMs: number;
