@@ -5,6 +5,7 @@ import {
   partialInvariants,
 } from './checkers/invariants.ts';
 import type { SimOptions } from './options.ts';
+import { findOverused } from './real-client/excuses.ts';
 import type { RunCounts, RunResult } from './run.ts';
 
 export type CountedResult = Omit<RunResult, 'seed' | 'hash' | 'profile'>;
@@ -45,9 +46,10 @@ export class Totals {
     }
   }
 
-  /** Whether a run had all required kinds of events, and the runs tested enough invariants. */
+  /** Whether a run had all required kinds of events, and the runs tested and excused as they should. */
   get proves(): boolean {
-    return !this.#provesNothing && this.#missingInvariants().length === 0;
+    const faults = [...this.#missingInvariants(), ...this.#overusedExcuses()];
+    return !this.#provesNothing && faults.length === 0;
   }
 
   /** @param cpuMs the total CPU time */
@@ -73,6 +75,7 @@ export class Totals {
     }
     if (this.#provesNothing) lines.push('THIS RUN PROVES NOTHING');
     for (const invariant of this.#missingInvariants()) lines.push(`NEVER TESTED: ${invariant}`);
+    for (const excuse of this.#overusedExcuses()) lines.push(`EXCUSES TOO MUCH: ${excuse}`);
     return lines.join('\n');
   }
 
@@ -94,6 +97,10 @@ export class Totals {
   #missingInvariants(): readonly Invariant[] {
     if (!this.#needsEveryInvariant) return [];
     return [...this.#testCounts].filter(([, count]) => count === 0).map(([invariant]) => invariant);
+  }
+
+  #overusedExcuses(): readonly string[] {
+    return findOverused((name) => this.#get(name), this.#seedCount);
   }
 
   #get(name: keyof RunCounts): number {

@@ -214,6 +214,7 @@ export const partialInvariants = [
 export const clientInvariants = [
   'a trusted lease is held',
   'a signal aborts before another caller gets the lock',
+  'a holder keeps its lock until its work has stopped',
   'a signal stays quiet after a release or a handover',
   'no lock is held without a holder',
   'every promise of the client settles',
@@ -224,6 +225,8 @@ export const clientInvariants = [
   'a closed client keeps no process alive',
   'queued callers keep their order',
   'no caller times out on a free lock',
+  'a lock is busy only if a leader says so at the end of the wait',
+  'a standby reports each outage once',
   'the doctor blames only a holder that has outlived its lease',
   'the doctor blames a holder that has outlived its lease',
 ] as const;

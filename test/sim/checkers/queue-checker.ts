@@ -15,6 +15,7 @@ import { check } from './violation.ts';
 type Waiting = Pick<WaitingRequest, 'work' | 'ticket'>;
 
 interface Queued {
+  readonly db: number;
   readonly key: string;
   readonly ticket: Ticket;
   /** The leader's log time when it queued the request, or a later one. */
@@ -49,9 +50,9 @@ export class QueueChecker {
     if (known === undefined && waiting.length === 0) return;
     const queue = new Map<string, Queued>();
     for (const { work, ticket } of waiting) {
-      const { requestId, args } = work;
+      const { requestId, db, args } = work;
       const sinceMs = known?.get(requestId)?.sinceMs ?? nowMs;
-      queue.set(requestId, { key: args[1] ?? '', ticket, sinceMs });
+      queue.set(requestId, { db, key: args[1] ?? '', ticket, sinceMs });
       const owner = args[args[0] === 'KMLOCK' ? 2 + Number(args[1]) : 2];
       this.#tickets.set(requestId, ticket).set(`owner ${owner}`, ticket);
     }
@@ -68,7 +69,7 @@ export class QueueChecker {
       if (kind !== 'effects' || (known.size === 0 && !payload.includes('shared'))) continue;
       for (const effect of decodeEffects(payload)) {
         if (effect.kind !== 'put' && effect.kind !== 'edit') continue;
-        const { key } = keyOf(effect);
+        const { db, key } = keyOf(effect);
         const holds = effect.kind === 'put' ? this.#newHolds(name, effect.lease) : joinsOf(effect);
         for (const hold of holds) {
           const requestId = requestIdOf(hold);
@@ -79,7 +80,8 @@ export class QueueChecker {
           const grantedMs = holderOf(hold)?.sinceMs ?? 0;
           if (ticket === undefined && this.#mayHaveTicket(name, requestId, grantedMs)) continue;
           for (const [id, other] of known) {
-            const waitsStill = ids.has(id) && other.key === key && other.sinceMs < grantedMs;
+            const isSameLock = other.db === db && other.key === key;
+            const waitsStill = ids.has(id) && isSameLock && other.sinceMs < grantedMs;
             if (!waitsStill) continue;
             const isNext = ticket !== undefined && !isBefore(other.ticket, ticket);
             check(isNext, 'locks are granted in the order of the queue', () => {
@@ -110,7 +112,7 @@ export class QueueChecker {
   }
 
   #newHolds(name: string, lease: Lease): ReturnType<typeof holdersOf> {
-    const place = `${name} ${lease.key}`;
+    const place = `${name} ${lease.db} ${lease.key}`;
     const known = this.#owners.get(place) ?? [];
     const holds = holdersOf(lease);
     this.#owners.set(

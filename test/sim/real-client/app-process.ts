@@ -8,7 +8,7 @@ export interface AppProcessOptions {
   readonly prng: Prng;
   /** Mocked timers still fire, because the test advances them, but keep no process alive. */
   readonly hasMockedTimers: boolean;
-  readonly connect: (address: string) => LinkConnection;
+  readonly connect: (address: string, database: number) => LinkConnection;
   /** Called before each event. Its microtasks must run before the next one. */
   readonly onEvent: () => void;
 }
@@ -43,7 +43,7 @@ export function replaceRuntime(scheduler: Scheduler): () => void {
     onExit: () => () => undefined,
   };
   Object.assign(runtime, simulated);
-  sockets.open = (address) => running().options.connect(address);
+  sockets.open = (address, { database = 0 }) => running().options.connect(address, database);
   return () => {
     Object.assign(runtime, realRuntime);
     Object.assign(sockets, realSockets);

@@ -2,15 +2,16 @@ import { FencepostError } from '../../../src/base/errors.ts';
 import { type AcquireOptions, FencepostClient } from '../../../src/client/client.ts';
 import { LockLostError, LockTimeoutError, ReplyError } from '../../../src/client/errors.ts';
 import type { Lock } from '../../../src/client/lock.ts';
-import type { Handover } from '../../../src/client/terms.ts';
 import type { Prng } from '../../harness/prng.ts';
+import { aftermathMicros } from '../checkers/health-watch.ts';
 import { check, Violation } from '../checkers/violation.ts';
 import type { AppProcess } from './app-process.ts';
-import type { Hold, HoldChecker } from './hold-checker.ts';
+import { type Hold, type HoldChecker, type Key, placeOf } from './hold-checker.ts';
 import {
   drawBatch,
   drawJob,
   drawName,
+  drawStopMs,
   drawTtlMs,
   type Job,
   longMs,
@@ -22,11 +23,15 @@ export interface ApplicationOptions {
   readonly name: string;
   readonly process: AppProcess;
   readonly addresses: readonly string[];
+  readonly timeoutMs: number;
   readonly workload: Workload;
   readonly holds: HoldChecker;
   readonly waits: WaitChecker;
   /** Delivers a lock in transit to some applications, or to none. */
-  readonly post: (handover: Handover) => void;
+  readonly post: (lock: Key, owner: string) => void;
+  readonly force: (lock: Key) => void;
+  /** Returns whether the cluster and this application have had no fault since then. */
+  readonly wasFlawlessSince: (sinceMicros: number) => boolean;
   readonly trace: (line: string) => void;
 }
 
@@ -37,6 +42,7 @@ export class Application {
   readonly name: string;
   readonly process: AppProcess;
   readonly client: FencepostClient;
+  readonly timeoutMs: number;
   /** The calls of the client whose promises haven't settled. */
   readonly calls = new Set<{ readonly name: string }>();
   /** The number of workers, callers and elections that are running. */
@@ -44,13 +50,25 @@ export class Application {
   readonly #options: ApplicationOptions;
   readonly #prng: Prng;
   readonly #stopper = new AbortController();
+  /** The `keyPrefix` of its client. */
+  readonly #keyPrefix: string;
+  /** By the UUID of a call: what its caller does when the grant arrives. */
+  readonly #onGrant = new Map<string, () => void>();
+  /** The database of new calls; undefined while a `SELECT` is in flight. */
+  #db: number | undefined;
 
   constructor(options: ApplicationOptions) {
     this.#options = options;
     this.name = options.name;
     this.process = options.process;
     this.#prng = options.process.options.prng;
-    this.client = new FencepostClient({ nodes: options.addresses, name: options.name });
+    const { addresses: nodes, name, timeoutMs, workload } = options;
+    const keyPrefix = this.#prng.oneIn(3) ? '' : workload.prefix;
+    const db = this.#prng.pick(workload.databases);
+    this.timeoutMs = timeoutMs;
+    this.#keyPrefix = keyPrefix;
+    this.#db = db;
+    this.client = new FencepostClient({ nodes, name, timeoutMs, keyPrefix, db });
   }
 
   get isClosed(): boolean {
@@ -60,6 +78,7 @@ export class Application {
   start(): void {
     for (let at = 0; at < workerCount; at += 1) this.#spawn(() => this.#work());
     if (this.#prng.oneIn(2)) this.#spawn(() => this.#campaign());
+    if (this.#options.workload.databases.length > 1) this.#spawn(() => this.#roam());
   }
 
   /** Starts no more jobs, and cancels the waits that have no end. */
@@ -71,16 +90,23 @@ export class Application {
     this.#spawn(() => this.#call('close', this.client.close()));
   }
 
-  receive(handover: Handover): void {
+  receive({ db, key }: Key, owner: string): void {
     const { workload, holds } = this.#options;
     this.#spawn(async () => {
+      if (db !== this.#db) return;
       const options = { ttlMs: drawTtlMs(this.#prng, workload) };
+      const handover = { name: this.#nameOf(key), owner };
       const lock = await this.#call('takeOver', this.client.takeOver(handover, options));
       if (!lock) return;
-      const hold = holds.acquired({ lock, holder: this, names: [lock.name], options });
-      await this.#hold(hold, this.#prng.below(500));
+      const hold = holds.acquired({ lock, holder: this, names: [placeOf({ db, key })], options });
+      await this.#hold(hold, { workMs: this.#prng.below(500), stopMs: 0 });
       await this.#release(hold);
     });
+  }
+
+  /** Called just before the client reads the grant of a call. */
+  noteGrant(uuid: string): void {
+    this.#onGrant.get(uuid)?.();
   }
 
   get #isStopped(): boolean {
@@ -108,23 +134,46 @@ export class Application {
     }
   }
 
+  /** Switches databases, while earlier callers keep their locks and waits in the old one. */
+  async #roam(): Promise<void> {
+    while (!this.#isStopped) {
+      await this.process.sleep(this.#prng.below(4_000));
+      const [old, db] = [this.#db, this.#prng.pick(this.#options.workload.databases)];
+      this.#db = undefined;
+      this.#db = (await this.#call('select', this.client.call('SELECT', db))) === 'OK' ? db : old;
+    }
+  }
+
+  #keyOf(db: number, name: string): Key {
+    return { db, key: this.#options.workload.prefix + name };
+  }
+
+  /** Returns the name that its client turns into this key. */
+  #nameOf(key: string): string {
+    return key.slice(this.#keyPrefix.length);
+  }
+
   async #run(job: Job): Promise<void> {
-    const { holds, waits } = this.#options;
-    const { names, abortMs } = job;
+    const { holds, waits, force } = this.#options;
+    const db = this.#db;
+    if (db === undefined) return;
+    const keys = job.names.map((name) => this.#keyOf(db, name));
+    const [names, places] = [keys.map(({ key }) => this.#nameOf(key)), keys.map(placeOf)];
     const aborter = new AbortController();
-    if (abortMs !== undefined) this.process.after(abortMs, () => aborter.abort(aborted));
+    const cancels = job.abortMs !== undefined || job.abortSteps !== undefined;
     const owner = job.choosesOwner ? `${this.name}:${this.process.uuid()}:chosen` : undefined;
     const options: AcquireOptions = {
       ...job.options,
-      signal: abortMs === undefined ? this.#stopper.signal : aborter.signal,
+      signal: cancels ? aborter.signal : this.#stopper.signal,
       ...(owner !== undefined && { owner }),
     };
     let hold: Hold | undefined;
     const work = async (lock: Lock): Promise<void> => {
       waits.ended(wait);
-      hold = holds.acquired({ lock, holder: this, names, options });
-      await this.#hold(hold, job.workMs);
-      if (job.handsOver) await this.#handOver(hold);
+      hold = holds.acquired({ lock, holder: this, names: places, options });
+      if (job.isForced) force(this.#prng.pick(keys));
+      await this.#hold(hold, job);
+      if (job.handsOver) await this.#handOver(hold, this.#prng.pick(keys));
       holds.releasing(hold);
     };
     const acquire = async (): Promise<void> => {
@@ -134,21 +183,46 @@ export class Application {
       if (lock) await work(lock);
       if (hold) await this.#release(hold);
     };
-    const wait = { caller: this, names, waitMs: options.waitMs ?? 0, signal: options.signal };
+    const { waitMs = 0, signal } = options;
+    const wait = { caller: this, names: places, waitMs, signal };
     const done =
       job.style === 'using'
         ? this.#call('using', this.client.using(names, options, work), wait)
         : acquire();
-    waits.began(wait, this.process.lastUuid);
-    await done;
+    const uuid = this.process.lastUuid;
+    waits.began(wait, uuid);
+    this.#planCancellation(job, uuid, aborter);
+    await this.#watchForFaults(uuid, done);
+    this.#onGrant.delete(uuid);
     waits.ended(wait);
   }
 
+  #planCancellation({ abortMs, abortSteps }: Job, uuid: string, aborter: AbortController): void {
+    if (abortMs !== undefined) this.process.after(abortMs, () => aborter.abort(aborted));
+    if (abortSteps === undefined) return;
+    this.#onGrant.set(uuid, async () => {
+      for (let step = 0; step < abortSteps; step += 1) await undefined;
+      aborter.abort(aborted);
+    });
+  }
+
+  /** A caller that gives up releases in the background, so a fault counts for a while longer. */
+  async #watchForFaults(uuid: string, call: Promise<void>): Promise<void> {
+    const { holds, wasFlawlessSince } = this.#options;
+    const { scheduler } = this.process.options;
+    const sinceMicros = scheduler.nowMicros;
+    await call;
+    scheduler.after(aftermathMicros, () => {
+      if (wasFlawlessSince(sinceMicros)) holds.wasCalm(uuid);
+    });
+  }
+
   /** Some holders stop when their signal aborts, and others only notice it afterwards. */
-  async #hold({ lock }: Hold, ms: number): Promise<void> {
+  async #hold({ lock }: Hold, { workMs, stopMs }: Pick<Job, 'workMs' | 'stopMs'>): Promise<void> {
     const lost = new Promise((resolve) => lock.signal.addEventListener('abort', resolve));
-    const done = this.process.sleep(ms);
+    const done = this.process.sleep(workMs);
     await (this.#prng.oneIn(2) ? Promise.race([lost, done]) : done);
+    if (lock.signal.aborted && stopMs > 0) await this.process.sleep(stopMs);
   }
 
   async #release(hold: Hold): Promise<void> {
@@ -158,37 +232,62 @@ export class Application {
     if (wasHeld !== undefined) holds.released(hold);
   }
 
-  /** If the handover fails, the caller does the work itself. */
-  async #handOver(hold: Hold): Promise<void> {
+  /** The work has stopped by now. After a failure, the caller takes its time before it releases. */
+  async #handOver(hold: Hold, key: Key): Promise<void> {
     const { holds, workload, post } = this.#options;
+    if (hold.lock.signal.aborted) return;
     // The server refuses this time to live.
     const ttlMs = this.#prng.oneIn(4) ? 2 * longMs : drawTtlMs(this.#prng, workload);
     holds.handingOver(hold);
     const handover = await this.#call('handOver', hold.lock.handOver({ ttlMs }));
     holds.handedOver(hold, handover);
-    if (handover === undefined) await this.#hold(hold, 1_500);
-    else post(handover);
+    if (handover === undefined) await this.process.sleep(1_500);
+    else post(key, handover.owner);
   }
 
   async #campaign(): Promise<void> {
-    const { holds, workload } = this.#options;
     while (!this.#isStopped) {
-      const name = drawName(this.#prng, 'leader', this.process.options.scheduler.nowMs);
-      const options = { ttlMs: drawTtlMs(this.#prng, workload) };
-      const aborter = new AbortController();
-      this.process.after(this.#prng.between(500, 8_000), () => aborter.abort(aborted));
-      let hold: Hold | undefined;
-      const onElected = async (lock: Lock): Promise<void> => {
-        const own = holds.acquired({ lock, holder: this, names: [name], options });
-        hold = own;
-        await this.#hold(own, this.#prng.below(1_000));
-        if (this.#prng.oneIn(6)) await this.#handOver(own);
-        else if (this.#prng.oneIn(4)) await this.#release(own);
-      };
-      const election = { ...options, onElected, signal: aborter.signal };
-      await this.#call('elect', this.client.elect(name, election));
-      if (hold !== undefined) holds.releasing(hold);
+      if (this.#db === undefined) await this.process.sleep(100);
+      else await this.#elect(this.#db);
     }
+  }
+
+  /** Takes part in one election. A leader works until both of its callbacks have returned. */
+  async #elect(db: number): Promise<void> {
+    const { holds, workload, wasFlawlessSince } = this.#options;
+    const { scheduler } = this.process.options;
+    const key = this.#keyOf(db, drawName(this.#prng, 'leader', scheduler.nowMs));
+    const options = { ttlMs: drawTtlMs(this.#prng, workload) };
+    const aborter = new AbortController();
+    this.process.after(this.#prng.between(500, 8_000), () => aborter.abort(aborted));
+    let finishCallback = (): void => undefined;
+    const onElected = async (lock: Lock): Promise<void> => {
+      const hold = holds.acquired({ lock, holder: this, names: [placeOf(key)], options });
+      let callbackCount = 2;
+      const finish = (): void => {
+        callbackCount -= 1;
+        if (callbackCount === 0) holds.releasing(hold);
+      };
+      finishCallback = finish;
+      const stopMs = drawStopMs(this.#prng);
+      await this.#hold(hold, { workMs: this.#prng.below(1_000), stopMs });
+      if (this.#prng.oneIn(6)) await this.#handOver(hold, key);
+      else if (this.#prng.oneIn(4)) await this.#call('release', lock.release());
+      finish();
+    };
+    const onLost = async (): Promise<void> => {
+      const finish = finishCallback;
+      await this.process.sleep(drawStopMs(this.#prng));
+      finish();
+    };
+    const sinceMicros = scheduler.nowMicros;
+    const onError = (failure: unknown): void => {
+      check(!wasFlawlessSince(sinceMicros), 'a standby reports each outage once', () => {
+        return `${this.name} reports ${failure} without a fault`;
+      });
+    };
+    const election = { ...options, onElected, onLost, onError, signal: aborter.signal };
+    await this.#call('elect', this.client.elect(this.#nameOf(key.key), election));
   }
 
   /** Returns undefined if the call rejects with a documented error. */

@@ -1,6 +1,7 @@
 import { describe, expect, test } from 'vitest';
 import { runSeed } from '../run.ts';
 import { BlameChecker } from './blame-checker.ts';
+import { findOverused, noExcuses } from './excuses.ts';
 import { type Grant, HoldChecker } from './hold-checker.ts';
 import { WaitChecker } from './wait-checker.ts';
 
@@ -18,7 +19,13 @@ test('a seed with the real client repeats exactly, and has no violation', async 
 /* The mutants in `test/mutants/client-mutants.ts` are further negative controls. */
 describe('negative control:', () => {
   const scheduler = { nowMicros: 1_000_000 };
-  const holder = { name: 'app-1', process: { frozenUntilMicros: 0 }, isClosed: false };
+  const holder = {
+    name: 'app-1',
+    process: { frozenUntilMicros: 0 },
+    isClosed: false,
+    timeoutMs: 5_000,
+  };
+  const excuses = noExcuses();
   const ignore = () => undefined;
   const events = {
     granted: ignore,
@@ -27,30 +34,51 @@ describe('negative control:', () => {
     ending: ignore,
     released: ignore,
   };
+  const holdOptions = { scheduler, events, excuses, wasFlawlessSince: () => true };
   const grantOf = (owner: string, trustedMs: number): Grant => {
     const lock = { owner, token: 1, trustedMs, signal: new AbortController().signal };
     return { lock, holder, names: ['job'], options: { ttlMs: 1_000 } };
   };
 
   test("a caller trusts a lease that isn't in the log", () => {
-    const checker = new HoldChecker(scheduler, events);
+    const checker = new HoldChecker(holdOptions);
     expect(() => checker.acquired(grantOf('a', 1))).toThrow('a trusted lease is held');
   });
 
   test('a second caller gets the lock while the first signal is quiet', () => {
-    const checker = new HoldChecker(scheduler, events);
+    const checker = new HoldChecker(holdOptions);
     checker.acquired(grantOf('a', 0));
     expect(() => checker.acquired(grantOf('b', 0))).toThrow('a signal aborts before');
   });
 
+  const waitOptions = {
+    scheduler,
+    excuses,
+    book: { versionsBetween: () => [] },
+    describeCluster: () => 'calm',
+    wasFlawlessSince: () => true,
+  };
+
+  test('a caller is told that the lock is busy, although no leader has said so', () => {
+    const checker = new WaitChecker(waitOptions);
+    const wait = { caller: holder, names: ['job'], waitMs: 200, signal: undefined };
+    checker.began(wait, 'uuid');
+    expect(() => checker.timedOut(wait)).toThrow('only if a leader says so');
+  });
+
+  test('a search excuses a fifth of its locks', () => {
+    const counts = new Map([
+      ['callerLocks', 1_000],
+      ['lostToFault', 200],
+    ]);
+    expect(findOverused((name) => counts.get(name) ?? 0, 25)).toEqual([
+      expect.stringContaining('lostToFault 200'),
+    ]);
+  });
+
   /** Lets the second of two callers get the lock, after the first was queued. */
   function overtake(count: number, hasRoom = true): void {
-    const checker = new WaitChecker({
-      scheduler,
-      book: { versionsBetween: () => [] },
-      describeCluster: () => 'calm',
-      wasFlawlessSince: () => true,
-    });
+    const checker = new WaitChecker(waitOptions);
     const [first, second] = ['1', '2'].map((digit) => `${digit.repeat(8)}-${digit.repeat(27)}`);
     const begin = (uuid = '') => {
       checker.began({ caller: holder, names: ['job'], waitMs: 5_000, signal: undefined }, uuid);
@@ -74,10 +102,15 @@ describe('negative control:', () => {
 
   test('the doctor blames a lease that no caller has received', () => {
     const yes = () => true;
-    const checker = new BlameChecker({ scheduler, wasFlawlessSince: yes, wasSparedSince: yes });
+    const checker = new BlameChecker({
+      scheduler,
+      excuses,
+      wasFlawlessSince: yes,
+      wasSparedSince: yes,
+    });
     const update = { token: 1, grant: 'w1' };
     checker.ended('job', { ...update, owner: 'a' } as never, false);
-    const note = { key: 'job', update, finding: { isOverlap: true } };
+    const note = { db: 0, key: 'job', update, finding: { isOverlap: true } };
     expect(() => checker.noted(note as never)).toThrow('the doctor blames only');
   });
 
@@ -88,14 +121,14 @@ describe('negative control:', () => {
   ] as const)('the doctor blames %s', ([, owner, sentAtMicros, isCalm]) => {
     const clock = { nowMicros: 0 };
     const calm = () => isCalm;
-    const options = { scheduler: clock, wasFlawlessSince: calm, wasSparedSince: calm };
+    const options = { scheduler: clock, excuses, wasFlawlessSince: calm, wasSparedSince: calm };
     const checker = new BlameChecker(options);
     const update = { token: 1, grant: 'w1' };
     checker.ending(grantOf(owner, 1) as never);
     checker.sent({ args: ['KUNLOCK', 'job', owner], sentAtMicros, settledAtMicros: 3e6 } as never);
     clock.nowMicros = 1_000_000;
     checker.ended('job', { ...update, owner } as never, false);
-    const note = { key: 'job', update, finding: { isOverlap: true } };
+    const note = { db: 0, key: 'job', update, finding: { isOverlap: true } };
     expect(() => checker.noted(note as never)).toThrow('the doctor blames only');
   });
 });

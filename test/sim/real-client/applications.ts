@@ -1,4 +1,5 @@
-import type { Handover } from '../../../src/client/terms.ts';
+import type { Words } from '../../../src/client/command-keys.ts';
+import { replyMsDefault } from '../../../src/client/routing/nodes.ts';
 import type { AppliedEffect } from '../../../src/keyspace/effect.ts';
 import type { Reply } from '../../../src/resp/reply.ts';
 import { Prng } from '../../harness/prng.ts';
@@ -8,13 +9,15 @@ import { check } from '../checkers/violation.ts';
 import type { ClientPort } from '../clients/sim-client.ts';
 import { hostOf } from '../world/sim-transport.ts';
 import type { World } from '../world/world.ts';
-import { AppProcess } from './app-process.ts';
+import { AppProcess, type AppProcessOptions } from './app-process.ts';
 import { Application } from './application.ts';
 import { BlameChecker } from './blame-checker.ts';
 import { ClientFaults } from './client-faults.ts';
-import { HoldChecker } from './hold-checker.ts';
+import { type ExcuseCounts, noExcuses } from './excuses.ts';
+import { findUuid, HoldChecker, type HoldEvents, type Key } from './hold-checker.ts';
 import { drawWorkload, type Workload } from './jobs.ts';
 import { SimConnection } from './sim-connection.ts';
+import { Stray } from './stray.ts';
 import { WaitChecker } from './wait-checker.ts';
 
 export interface ApplicationsOptions {
@@ -23,22 +26,16 @@ export interface ApplicationsOptions {
   readonly trace: (line: string, isRoutine?: boolean) => void;
 }
 
-export interface ApplicationCounts {
+export interface ApplicationCounts extends Readonly<ExcuseCounts> {
   /** The locks that callers got, and those among them after a wait in the queue. */
   readonly callerLocks: number;
   readonly callersServed: number;
+  readonly callersQueued: number;
   readonly callerTimeouts: number;
   readonly callerLosses: number;
   readonly callerHandovers: number;
-  /** The holders that the doctor has blamed rightly, and for a delay in the network. */
+  /** The holders that the doctor has blamed rightly. */
   readonly callersBlamed: number;
-  readonly callersBlamedForNetwork: number;
-  readonly callersBlamedUnaware: number;
-  /** The locks without a holder at the end, by their excuse. */
-  readonly leftByClosed: number;
-  readonly leftByChosen: number;
-  readonly leftInMinimumHold: number;
-  readonly leftInTransit: number;
 }
 
 /** The longest wait, its work, and its release. */
@@ -48,6 +45,9 @@ const callsEndMs = 45_000;
 const backlogMs = 7_000;
 
 const stepMs = 250;
+
+/** Longer than any run. */
+const neverMicros = 1e9;
 
 /** `npm run sim -- --client`: applications with the real client, their faults and their checks. */
 export class Applications {
@@ -60,6 +60,8 @@ export class Applications {
   readonly #world: World;
   readonly #options: ApplicationsOptions;
   readonly #workload: Workload;
+  readonly #excuses = noExcuses();
+  #stray: Stray | undefined;
   #connectionCount = 0;
   /**
    * By partition: when the fastest clock would have had to start at log time 0. Each entry gives a
@@ -75,23 +77,27 @@ export class Applications {
     this.#options = options;
     this.#workload = { ...drawWorkload(options.prng), ...world.profile.workload };
     this.faults = new ClientFaults(world, this, options);
+    const excuses = this.#excuses;
+    const wasFlawlessSince = (name: string, sinceMicros: number): boolean =>
+      this.#wasFlawlessSince(name, sinceMicros);
     this.waits = new WaitChecker({
+      excuses,
       scheduler,
       book,
       describeCluster: () =>
         health.leaders &&
         `${health.leaders} ${health.linkChangedAtMicros} ${health.handoverAtMicros}`,
-      wasFlawlessSince: (name, sinceMicros) =>
-        health.wasFlawlessSince(sinceMicros) && this.faults.hasSparedSince(name, sinceMicros),
+      wasFlawlessSince,
     });
     const blame = new BlameChecker({
+      excuses,
       scheduler,
       wasFlawlessSince: (sinceMicros) => health.wasFlawlessSince(sinceMicros),
       wasSparedSince: (owner, sinceMicros) =>
         this.faults.hasSparedSince(owner.split(':')[0] ?? '', sinceMicros),
     });
     this.blame = blame;
-    this.holds = new HoldChecker(scheduler, {
+    const events: HoldEvents = {
       granted: (key, owner) => {
         this.waits.granted(key, owner);
         blame.granted(key, owner);
@@ -104,7 +110,8 @@ export class Applications {
       },
       ending: (hold) => blame.ending(hold),
       released: (hold) => blame.released(hold),
-    });
+    };
+    this.holds = new HoldChecker({ scheduler, events, excuses, wasFlawlessSince });
   }
 
   get counts(): ApplicationCounts {
@@ -112,16 +119,12 @@ export class Applications {
     return {
       callerLocks: holds.acquiredCount,
       callersServed: waits.servedCount,
+      callersQueued: waits.queuedCount,
       callerTimeouts: waits.timeoutCount,
       callerLosses: holds.lostCount,
       callerHandovers: holds.handedOverCount,
       callersBlamed: blame.blamedCount,
-      callersBlamedForNetwork: blame.delayedCount,
-      callersBlamedUnaware: blame.unawareCount,
-      leftByClosed: holds.leftCounts.get('closed') ?? 0,
-      leftByChosen: holds.leftCounts.get('chosen') ?? 0,
-      leftInMinimumHold: holds.leftCounts.get('minimum-hold') ?? 0,
-      leftInTransit: holds.leftCounts.get('in-transit') ?? 0,
+      ...this.#excuses,
     };
   }
 
@@ -132,33 +135,31 @@ export class Applications {
 
   start(): void {
     for (let at = 0; at < this.#world.profile.applicationCount; at += 1) this.add().start();
+    if (this.#options.prng.oneIn(4)) this.#addStray();
     this.faults.start();
   }
 
-  /** @param nodeIds the nodes that its client knows at first */
-  add(nodeIds?: readonly number[]): Application {
+  /** @param given replaces the drawn options. `nodeIds` are the nodes that its client knows at first */
+  add(given?: { readonly nodeIds: readonly number[]; readonly timeoutMs: number }): Application {
     const { prng, trace } = this.#options;
-    const { scheduler, profile } = this.#world;
     const id = this.all.length + 1;
-    const process: AppProcess = new AppProcess({
-      scheduler,
-      prng: new Prng(prng.u32()),
-      hasMockedTimers: prng.oneIn(4),
-      connect: (address) => this.#connect(application, id, address),
-      onEvent: () => {
-        this.#world.drainDue = true;
-        this.#active = application;
-      },
-    });
-    const addresses = Array.from({ length: profile.nodeCount }, (_, at) => addressOf(at + 1));
+    const name = `app-${id}`;
+    const process = this.#newProcess(
+      (address, database) => this.#connect(application, id, address, database),
+      () => application,
+    );
+    const all = Array.from({ length: this.#world.profile.nodeCount }, (_, at) => addressOf(at + 1));
     const application: Application = new Application({
-      name: `app-${id}`,
+      name,
       process,
-      addresses: nodeIds?.map(addressOf) ?? (prng.oneIn(4) ? [prng.pick(addresses)] : addresses),
+      addresses: given?.nodeIds.map(addressOf) ?? (prng.oneIn(4) ? [prng.pick(all)] : all),
+      timeoutMs: given?.timeoutMs ?? prng.pick([1_500, replyMsDefault, replyMsDefault, 9_000]),
       workload: this.#workload,
       holds: this.holds,
       waits: this.waits,
-      post: (handover) => this.#post(handover),
+      post: (lock, owner) => this.#post(lock, owner),
+      force: (lock) => this.faults.force(lock),
+      wasFlawlessSince: (sinceMicros) => this.#wasFlawlessSince(name, sinceMicros),
       trace: (line) => trace(line, true),
     });
     this.all.push(application);
@@ -181,7 +182,7 @@ export class Applications {
     const originOf = (): number => this.#originsMicros.get(partition) ?? Number.NEGATIVE_INFINITY;
     const originMicros = place.appendedAtMicros - microsOf(place.entry.timeMs);
     this.#originsMicros.set(partition, Math.max(originMicros, originOf()));
-    this.holds.committed(effects, (ms) => originOf() + microsOf(ms));
+    this.holds.committed(effects, place.entry.timeMs, (ms) => originOf() + microsOf(ms));
     for (const note of effects.map(findNote)) if (note !== undefined) this.blame.noted(note);
   }
 
@@ -202,6 +203,7 @@ export class Applications {
     this.#checkSettled();
     await waitUntil(() => this.faults.areOver, callsEndMs);
     await advance(backlogMs);
+    this.#stray?.finish();
     this.holds.finish(this.all);
     this.blame.finish();
     this.#checkHandles('an idle client keeps no process alive');
@@ -209,6 +211,39 @@ export class Applications {
     await advance(1_000);
     this.#checkSettled();
     this.#checkHandles('a closed client keeps no process alive');
+  }
+
+  #newProcess(connect: AppProcessOptions['connect'], find?: () => Application): AppProcess {
+    const { prng } = this.#options;
+    return new AppProcess({
+      scheduler: this.#world.scheduler,
+      prng: new Prng(prng.u32()),
+      hasMockedTimers: prng.oneIn(4),
+      connect,
+      onEvent: () => {
+        this.#world.drainDue = true;
+        this.#active = find?.();
+      },
+    });
+  }
+
+  /** The network drops all of its packets, so no handshake completes. */
+  #addStray(): void {
+    const { port, prng } = this.#options;
+    const ignore = (): void => undefined;
+    const process: AppProcess = this.#newProcess((_, database) => {
+      return new SimConnection({
+        ...{ process, database, nodeId: 1, name: 'stray', handshakeMicros: neverMicros },
+        ...{ onSent: ignore, onResult: ignore, onEnd: ignore, trace: ignore },
+        openSocket: (events) => port.open({ id: 0, prng, address: '10.0.1.2:10000' }, 1, events),
+      });
+    });
+    this.#stray = new Stray(process, addressOf(1));
+  }
+
+  #wasFlawlessSince(name: string, sinceMicros: number): boolean {
+    const isSpared = this.faults.hasSparedSince(name, sinceMicros);
+    return isSpared && this.#world.health.wasFlawlessSince(sinceMicros);
   }
 
   #checkSettled(): void {
@@ -226,15 +261,16 @@ export class Applications {
   }
 
   /** A queue of jobs may lose a message, or deliver it twice. */
-  #post(handover: Handover): void {
+  #post(lock: Key, owner: string): void {
     const { prng } = this.#options;
     for (let count = prng.pick([0, 1, 1, 1, 2, 2]); count > 0; count -= 1) {
       const open = this.all.filter(({ isClosed }) => !isClosed);
-      if (open.length > 0) prng.pick(open).receive(handover);
+      if (open.length > 0) prng.pick(open).receive(lock, owner);
     }
   }
 
-  #connect({ name, process }: Application, id: number, address: string): SimConnection {
+  #connect(application: Application, id: number, address: string, database: number): SimConnection {
+    const { name, process } = application;
     const { port, trace } = this.#options;
     const { prng } = process.options;
     const nodeId = Number(/\d+/.exec(address)?.[0]);
@@ -243,6 +279,7 @@ export class Applications {
     const connection: SimConnection = new SimConnection({
       process,
       nodeId,
+      database,
       name,
       handshakeMicros: this.faults.handshakeMicrosOf(name, nodeId) + prng.below(2_000),
       openSocket: (events) => port.open({ id, prng, address: origin }, nodeId, events),
@@ -254,6 +291,7 @@ export class Applications {
         if (args.includes('ASYNC')) this.waits.sent(args);
         else this.waits.refused(args);
       },
+      onResult: (command, result) => this.#noteResult(application, command, result),
       onEnd: (commands, wasHealthy) => {
         if (!wasHealthy) for (const command of commands) this.waits.excuse(command);
       },
@@ -261,6 +299,14 @@ export class Applications {
     });
     this.faults.opened(name, connection);
     return connection;
+  }
+
+  #noteResult(application: Application, command: Words, result: Reply): void {
+    if (command[0] !== 'KLOCK' && command[0] !== 'KMLOCK') return;
+    if (result.kind === 'error' || result.kind === 'simple') return;
+    const [first] = result.kind === 'array' ? result.items : [result];
+    if (first?.kind === 'integer') application.noteGrant(findUuid(command));
+    else this.waits.heardRefusal(command);
   }
 }
 

@@ -4,10 +4,12 @@ import type { Note } from '../../../src/policies/doctor/note.ts';
 import { check, couldFail } from '../checkers/violation.ts';
 import type { Scheduler } from '../world/scheduler.ts';
 import type { SentRequest } from '../world/sim-socket.ts';
-import type { Hold } from './hold-checker.ts';
+import type { ExcuseCounts } from './excuses.ts';
+import { type Hold, placeOf } from './hold-checker.ts';
 
 export interface BlameCheckerOptions {
   readonly scheduler: Pick<Scheduler, 'nowMicros'>;
+  readonly excuses: ExcuseCounts;
   /** Returns whether the cluster has had no fault since then. */
   readonly wasFlawlessSince: (sinceMicros: number) => boolean;
   /** Returns whether the application of this owner has had no fault since then. */
@@ -28,10 +30,6 @@ const blamesNoOther = 'the doctor blames only a holder that has outlived its lea
 export class BlameChecker {
   /** The holders that the doctor has rightly blamed. */
   blamedCount = 0;
-  /** Those whose timely command a fault has delayed past the expiry. No leader can know that. */
-  delayedCount = 0;
-  /** The waiters that a fault has kept from seeing their grants before the expiry. */
-  unawareCount = 0;
   readonly #options: BlameCheckerOptions;
   readonly #ended: Ended[] = [];
   readonly #grantedAtMicros = new Map<string, number>();
@@ -92,7 +90,8 @@ export class BlameChecker {
     if (this.#options.wasFlawlessSince(grantedAtMicros)) this.#due.push(ended);
   }
 
-  noted({ finding, update, key }: Note): void {
+  noted({ finding, update, ...named }: Note): void {
+    const key = placeOf(named);
     if (finding === undefined || !isSerious(finding)) return;
     const ended = this.#ended.findLast((each) => {
       return each.key === key && each.token === update?.token && each.grant === update.grant;
@@ -115,7 +114,7 @@ export class BlameChecker {
       (!wasSparedSince(ended.owner, ended.atMicros) ||
         (!wasFlawlessSince(ended.atMicros) && requests.filter(isAcquisition).length === 1));
     if (isUnaware) {
-      this.unawareCount += 1;
+      this.#options.excuses.callersBlamedUnaware += 1;
       return;
     }
     const wasInFlight = requests.some(({ sentAtMicros, settledAtMicros }) => {
@@ -126,7 +125,8 @@ export class BlameChecker {
     const sinceMicros = heldUntilMicros ?? ended.atMicros;
     const hadFault = !wasFlawlessSince(sinceMicros) || !wasSparedSince(ended.owner, sinceMicros);
     check(hadFault && (wasInFlight || mayBeSentLate), blamesNoOther, describe);
-    this.delayedCount += 1;
+    // No leader can know that a fault has delayed a timely command past the expiry.
+    this.#options.excuses.callersBlamedForNetwork += 1;
   }
 
   finish(): void {

@@ -3,6 +3,7 @@ import { aftermathMicros } from '../checkers/health-watch.ts';
 import type { World } from '../world/world.ts';
 import type { Application } from './application.ts';
 import type { Applications, ApplicationsOptions } from './applications.ts';
+import type { Key } from './hold-checker.ts';
 import type { SimConnection } from './sim-connection.ts';
 
 /** The faults of applications and their connections. `Nemesis` injects those of the nodes. */
@@ -93,6 +94,20 @@ export class ClientFaults {
     this.#diedAtMicros = this.#world.scheduler.nowMicros;
   }
 
+  /** Lets an operator force a lock. Returns false if the operator's node is down. */
+  force({ db, key }: Key): boolean {
+    const { prng, trace, port } = this.#options;
+    const { process, nodeId } = prng.pick(this.#world.roster.active);
+    if (process?.isListening !== true) return false;
+    trace(`an operator forces ${key} in database ${db}`);
+    const socket = port.open({ id: 0, prng, address: '10.0.1.1:10000' }, nodeId, {});
+    socket.send(['SELECT', String(db)], ({ kind }) => {
+      if (kind === 'error') socket.close();
+      else socket.send(['KFORCE', key, 'a test'], () => socket.close());
+    });
+    return true;
+  }
+
   #next(): void {
     const { profile, scheduler } = this.#world;
     const { prng } = this.#options;
@@ -124,7 +139,7 @@ export class ClientFaults {
         this.#applications.add().start();
         return this.#note(name, 0, 'closes its client');
       case 'forced-lock':
-        return this.#force();
+        return this.#forceAny();
       case 'stalled-connection':
       case 'stalled-route':
       case 'dropped-connection':
@@ -167,15 +182,9 @@ export class ClientFaults {
     return nodes[connection.nodeId - 1]?.process?.paused === true;
   }
 
-  #force(): boolean {
-    const { prng, trace } = this.#options;
-    const { heldKeys } = this.#applications.holds;
-    const { process } = prng.pick(this.#world.roster.active);
-    if (heldKeys.length === 0 || process?.isListening !== true) return false;
-    const key = prng.pick(heldKeys);
-    trace(`an operator forces ${key}`);
-    process.ask(['KFORCE', key, 'a test'], () => undefined);
-    return true;
+  #forceAny(): boolean {
+    const { held } = this.#applications.holds;
+    return held.length > 0 && this.force(this.#options.prng.pick(held));
   }
 
   #note(name: string, ms: number, event: string): true {

@@ -1,4 +1,5 @@
-import { findMinimumHoldMs } from '../../../src/base/minimum-hold.ts';
+import { limits } from '../../../src/base/limits.ts';
+import type { Words } from '../../../src/client/command-keys.ts';
 import type { Lock } from '../../../src/client/lock.ts';
 import { isInTransit } from '../../../src/client/owners.ts';
 import type { AcquireOptions, Handover } from '../../../src/client/terms.ts';
@@ -13,28 +14,48 @@ import { holdersOf } from '../../../src/keyspace/holders.ts';
 import { check, couldFail, Violation } from '../checkers/violation.ts';
 import type { Scheduler } from '../world/scheduler.ts';
 import type { AppProcess } from './app-process.ts';
+import type { Excuse, ExcuseCounts } from './excuses.ts';
 
 export interface Holder {
   readonly name: string;
   readonly process: Pick<AppProcess, 'frozenUntilMicros'>;
   readonly isClosed: boolean;
+  /** The option of its client. */
+  readonly timeoutMs: number;
+}
+
+export interface Key {
+  readonly db: number;
+  readonly key: string;
+}
+
+/** Names a key of any database, as `LeaseBook` does. */
+export function placeOf({ db, key }: Key): string {
+  return db === 0 ? key : `${db}:${key}`;
 }
 
 export interface Grant {
   readonly lock: Pick<Lock, 'owner' | 'token' | 'trustedMs' | 'signal'>;
   readonly holder: Holder;
+  /** See `placeOf`. */
   readonly names: readonly string[];
   readonly options: AcquireOptions;
 }
 
-/** A lock that a caller has received. */
+/** A lock that a caller has received. It is `held` while the caller works, whatever its signal says. */
 export interface Hold extends Grant {
   readonly lock: Lock;
+  readonly sinceMicros: number;
   state: 'held' | 'handing-over' | 'handed-over' | 'released';
 }
 
-/** The reasons for which a lock may stay without a holder. */
-export type Excuse = 'closed' | 'chosen' | 'minimum-hold' | 'in-transit';
+export interface HoldCheckerOptions {
+  readonly scheduler: Pick<Scheduler, 'nowMicros'>;
+  readonly events: HoldEvents;
+  readonly excuses: ExcuseCounts;
+  /** Returns whether the cluster and this holder have had no fault since then. */
+  readonly wasFlawlessSince: (holderName: string, sinceMicros: number) => boolean;
+}
 
 /** Returns the earliest time at which the log time can reach a value. */
 export type LogClock = (timeMs: number) => number;
@@ -44,38 +65,44 @@ const resumeMicros = 10_000;
 
 const isTrue = 'a trusted lease is held';
 const abortsFirst = 'a signal aborts before another caller gets the lock';
+const outlastsWork = 'a holder keeps its lock until its work has stopped';
 const staysQuiet = 'a signal stays quiet after a release or a handover';
 const hasHolder = 'no lock is held without a holder';
 
-/** Compares what the holders of the real client believe with the committed log. */
+/** Compares what the holders of the real client believe and do with the committed log. */
 export class HoldChecker {
   acquiredCount = 0;
   handedOverCount = 0;
   lostCount = 0;
-  readonly leftCounts = new Map<Excuse, number>();
+  readonly #options: HoldCheckerOptions;
   readonly #scheduler: Pick<Scheduler, 'nowMicros'>;
-  /** By key. */
-  readonly #holds = new Map<string, Set<Hold>>();
-  readonly #committed = new Map<string, readonly OwnedHold[]>();
-  /** By key: the clock of its partition. */
-  readonly #clocks = new Map<string, LogClock>();
-  readonly #forcedOwners = new Set<string>();
-  /** The owners that a caller has got, with a lock or from `handOver`. */
-  readonly #receivedOwners = new Set<string>();
-  readonly #replacedOwners = new Set<string>();
   readonly #events: HoldEvents;
+  /** By place. */
+  readonly #holds = new Map<string, Set<Hold>>();
+  readonly #committed = new Map<string, Key & { readonly holds: readonly OwnedHold[] }>();
+  /** By place: the clock of its partition. */
+  readonly #clocks = new Map<string, LogClock>();
+  /** By owner. */
+  readonly #forcedAtMicros = new Map<string, number>();
+  /** The owners that a caller has got from `handOver`. */
+  readonly #ownersInTransit = new Set<string>();
+  readonly #replacedOwners = new Set<string>();
+  /** The owners of the holds that weren't released when their client closed. */
+  readonly #ownersAtClose = new Set<string>();
+  /** The UUIDs of the calls that no fault has touched. */
+  readonly #calmUuids = new Set<string>();
 
-  constructor(scheduler: Pick<Scheduler, 'nowMicros'>, events: HoldEvents) {
-    this.#scheduler = scheduler;
-    this.#events = events;
+  constructor(options: HoldCheckerOptions) {
+    this.#options = options;
+    this.#scheduler = options.scheduler;
+    this.#events = options.events;
   }
 
   acquired(grant: Grant): Hold {
     // The cast is safe: only the tests of this checker pass a part of a lock.
-    const hold = { ...grant, state: 'held' } as Hold;
+    const hold = { ...grant, sinceMicros: this.#scheduler.nowMicros, state: 'held' } as Hold;
     const { lock, names } = hold;
     this.acquiredCount += 1;
-    this.#receivedOwners.add(lock.owner);
     this.#checkTrust(hold);
     for (const key of names) {
       const others = this.#holds.get(key) ?? new Set();
@@ -98,19 +125,26 @@ export class HoldChecker {
   }
 
   handedOver(hold: Hold, handover: Handover | undefined): void {
-    hold.state = handover === undefined ? 'held' : 'handed-over';
-    if (handover === undefined) return;
-    this.#receivedOwners.add(handover.owner);
-    this.handedOverCount += 1;
-    check(!hold.lock.signal.aborted, staysQuiet, () => `${hold.lock.owner} has handed over`);
+    const { lock } = hold;
+    const isAborted = lock.signal.aborted;
+    if (handover === undefined) {
+      check(isAborted, abortsFirst, () => `the handover of ${lock.owner} has failed`);
+    } else {
+      check(!isAborted, staysQuiet, () => `${lock.owner} has handed over`);
+      this.#ownersInTransit.add(handover.owner);
+      this.handedOverCount += 1;
+    }
+    hold.state = 'handed-over';
     this.#forget(hold);
   }
 
-  /** Called before the caller releases the lock. */
+  /** Called when the caller's work has stopped, before the lock is released. */
   releasing(hold: Hold): void {
     if (hold.state !== 'held') return;
+    this.#checkTrust(hold);
     hold.state = 'released';
-    if (!hold.lock.signal.aborted) couldFail(staysQuiet);
+    couldFail(hold.lock.signal.aborted ? outlastsWork : staysQuiet);
+    if (hold.holder.isClosed) this.#ownersAtClose.add(hold.lock.owner);
     this.#forget(hold);
     this.#events.ending(hold);
   }
@@ -120,82 +154,140 @@ export class HoldChecker {
     this.#events.released(hold);
   }
 
-  committed(effects: readonly AppliedEffect[], clock: LogClock): void {
+  /** Called if neither a call nor its release has met a fault. It then has no excuse for a lock. */
+  wasCalm(uuid: string): void {
+    this.#calmUuids.add(uuid);
+  }
+
+  /** @param timeMs the log time of the effects */
+  committed(effects: readonly AppliedEffect[], timeMs: number, clock: LogClock): void {
     const isForced = effects.some(({ kind }) => kind === 'force');
     for (const effect of effects) {
-      if (!isKeyEffect(effect) || keyOf(effect).db !== 0) continue;
-      const { key } = keyOf(effect);
+      if (!isKeyEffect(effect) || keyOf(effect).db >= limits.databaseCount) continue;
+      const { db, key } = keyOf(effect);
+      const place = placeOf({ db, key });
       const lease = leaseAfter(effect);
-      const [before, after] = [this.#committed.get(key) ?? [], lease ? holdersOf(lease) : []];
-      for (const hold of this.#holds.get(key) ?? []) this.#checkTrust(hold);
-      this.#committed.set(key, after);
-      this.#clocks.set(key, clock);
+      const before = this.#committed.get(place)?.holds ?? [];
+      const after = lease ? holdersOf(lease) : [];
+      const holds = [...(this.#holds.get(place) ?? [])];
+      for (const hold of holds) this.#checkTrust(hold);
+      this.#committed.set(place, { db, key, holds: after });
+      this.#clocks.set(place, clock);
       for (const ended of missingIn(after, before)) {
-        if (isForced) this.#forcedOwners.add(ended.owner);
+        if (isForced) this.#forcedAtMicros.set(ended.owner, this.#scheduler.nowMicros);
         if (after.some(({ owner }) => isInTransit(owner))) this.#replacedOwners.add(ended.owner);
-        this.#events.ended(key, ended, isForced);
+        const hold = holds.find(({ lock }) => lock.owner === ended.owner);
+        if (hold?.state === 'held') this.#checkEnd(hold, timeMs >= ended.expiresAtMs);
+        this.#events.ended(place, ended, isForced);
       }
-      for (const { owner } of missingIn(before, after)) this.#events.granted(key, owner);
-      for (const hold of this.#holds.get(key) ?? []) this.#checkTrust(hold);
+      for (const { owner } of missingIn(before, after)) this.#events.granted(place, owner);
+      for (const hold of holds) this.#checkTrust(hold);
     }
   }
 
   /** The keys that are held according to the log. */
-  get heldKeys(): readonly string[] {
-    return [...this.#committed].filter(([, holds]) => holds.length > 0).map(([key]) => key);
+  get held(): readonly Key[] {
+    return [...this.#committed.values()].filter(({ holds }) => holds.length > 0);
   }
 
   /** Called once all callers have ended, and their clients have had a healthy cluster. */
   finish(holders: readonly Holder[]): void {
     couldFail(hasHolder);
-    for (const [key, holds] of this.#committed) {
+    for (const [place, { holds }] of this.#committed) {
       for (const { owner } of holds) {
         const holder = holders.find(({ name }) => owner.startsWith(`${name}:`));
         if (holder === undefined) continue;
-        const excuse = findExcuse(owner, holder, this.#receivedOwners.has(owner));
-        check(excuse !== undefined, hasHolder, () => `${key} is held by ${owner}`);
-        this.leftCounts.set(excuse, (this.leftCounts.get(excuse) ?? 0) + 1);
+        const excuse = this.#findExcuseToStay(owner, holder);
+        check(excuse !== undefined, hasHolder, () => `${place} is held by ${owner}`);
+        this.#options.excuses[excuse] += 1;
       }
     }
+  }
+
+  #findExcuseToStay(owner: string, { isClosed }: Holder): Excuse | undefined {
+    if (this.#ownersInTransit.has(owner)) return 'leftInTransit';
+    if (this.#ownersAtClose.has(owner)) return 'leftByClosed';
+    if (this.#calmUuids.has(findUuid([owner]))) return undefined;
+    if (owner.endsWith(':chosen')) return 'leftByChosen';
+    return isClosed ? 'leftByClosed' : undefined;
   }
 
   #forget(hold: Hold): void {
     for (const key of hold.names) this.#holds.get(key)?.delete(hold);
   }
 
-  #checkTrust({ lock, names }: Hold): void {
+  /** Called if a lease ends while its holder is working. */
+  #checkEnd(hold: Hold, hasExpired: boolean): void {
+    const excuse = this.#findExcuseToEnd(hold, hasExpired);
+    check(excuse !== undefined, outlastsWork, () => {
+      const end = hasExpired ? 'has expired' : 'was released';
+      return `${hold.names.join(' ')} of ${hold.lock.owner} ${end}`;
+    });
+    this.#options.excuses[excuse] += 1;
+  }
+
+  #findExcuseToEnd(hold: Hold, hasExpired: boolean): Excuse | undefined {
+    const { lock, holder, options, sinceMicros } = hold;
+    const { nowMicros } = this.#scheduler;
+    // After the loss of one lock, the holder's others expire.
+    if (this.#forcedAtMicros.has(lock.owner)) return 'lostToForce';
+    if (!hasExpired) return undefined;
+    if (holder.isClosed) return 'lostToClose';
+    const holdMsMax = options.maxHoldMs ?? Number.POSITIVE_INFINITY;
+    if (nowMicros - sinceMicros >= 1_000 * holdMsMax) return 'lostToMaxHold';
+    // An earlier fault can't have prevented the last extension.
+    const leaseMs = Math.max(options.ttlMs, options.minHoldMs ?? 0);
+    const isFlawless = this.#options.wasFlawlessSince(holder.name, nowMicros - 2_000 * leaseMs);
+    return isFlawless ? undefined : 'lostToFault';
+  }
+
+  /** No extension succeeds after a force, so its holder can't believe in the lease beyond that. */
+  #mayMissForce({ lock, options }: Hold, untilMicros: number): boolean {
+    const forcedAtMicros = this.#forcedAtMicros.get(lock.owner) ?? Number.NEGATIVE_INFINITY;
+    return untilMicros <= forcedAtMicros + 900 * options.ttlMs + resumeMicros;
+  }
+
+  #checkTrust(hold: Hold): void {
+    const { lock, names } = hold;
     const { owner, token, trustedMs } = lock;
-    if (trustedMs === 0 || this.#forcedOwners.has(owner)) return;
+    const untilMicros = this.#scheduler.nowMicros + 1_000 * trustedMs;
+    if (trustedMs === 0 || this.#mayMissForce(hold, untilMicros)) return;
     const describe = (): string =>
       `${owner} trusts ${names.join(' ')} with token ${token} for ${trustedMs} ms more`;
     const tokens = names.map((key) => {
-      const hold = this.#committed.get(key)?.find((each) => each.owner === owner);
-      const endMicros = this.#clocks.get(key)?.(hold?.expiresAtMs ?? 0) ?? 0;
-      const lasts = this.#scheduler.nowMicros + 1_000 * trustedMs <= endMicros;
-      check(hold !== undefined && lasts, isTrue, describe);
-      return hold.token;
+      const held = this.#committed.get(key)?.holds.find((each) => each.owner === owner);
+      const endMicros = this.#clocks.get(key)?.(held?.expiresAtMs ?? 0) ?? 0;
+      check(held !== undefined && untilMicros <= endMicros, isTrue, describe);
+      return held.token;
     });
     check(Math.max(...tokens) === token, isTrue, describe);
   }
 
-  #checkSignals({ lock, options }: Hold, key: string, others: readonly Hold[]): void {
-    // A slow reply can deliver a grant that an operator has already ended.
-    if (this.#forcedOwners.has(lock.owner)) return;
-    const pausedSinceMicros = this.#scheduler.nowMicros - resumeMicros;
+  #checkSignals(hold: Hold, key: string, others: readonly Hold[]): void {
+    const { lock, options } = hold;
     const rivals = others.filter((other) => {
       if (options.shared && other.options.shared) return false;
-      const { owner } = other.lock;
-      if (this.#forcedOwners.has(owner)) return false;
       // The handover has happened, although its caller doesn't know that yet.
-      if (other.state === 'handing-over' && this.#replacedOwners.has(owner)) return false;
-      return other.holder.process.frozenUntilMicros < pausedSinceMicros;
+      return other.state !== 'handing-over' || !this.#replacedOwners.has(other.lock.owner);
     });
     const limit = options.limit ?? 1;
     if (rivals.length < limit) return;
-    const unaware = rivals.filter((other) => !other.lock.signal.aborted);
-    check(unaware.length < limit, abortsFirst, () => {
-      return `${lock.owner} gets ${key} from ${unaware.map((other) => other.lock.owner).join(' ')}`;
+    const quiet = rivals.filter((other) => !other.lock.signal.aborted);
+    const unexcused = quiet.length < limit ? [] : quiet.filter((one) => !this.#excuse(one, hold));
+    check(unexcused.length < limit, abortsFirst, () => {
+      return `${lock.owner} gets ${key} from ${unexcused.map((one) => one.lock.owner).join(' ')}`;
     });
+  }
+
+  /** Returns whether a holder may be unaware of its successor, and counts that. */
+  #excuse(hold: Hold, successor: Hold): boolean {
+    const { nowMicros } = this.#scheduler;
+    // A slow reply can also deliver a grant that an operator has already ended.
+    const isForced = [hold, successor].some((each) => this.#mayMissForce(each, nowMicros));
+    const isFrozen = hold.holder.process.frozenUntilMicros >= nowMicros - resumeMicros;
+    if (!isForced && !isFrozen) return false;
+    this.#options.excuses[isForced ? 'quietAfterForce' : 'quietWhileFrozen'] += 1;
+    return true;
   }
 }
 
@@ -217,9 +309,7 @@ function missingIn(
   return others.filter(({ owner }) => !holds.some((hold) => hold.owner === owner));
 }
 
-function findExcuse(owner: string, { isClosed }: Holder, wasReceived: boolean): Excuse | undefined {
-  if (wasReceived && isInTransit(owner)) return 'in-transit';
-  if (wasReceived && findMinimumHoldMs(owner) !== undefined) return 'minimum-hold';
-  if (owner.endsWith(':chosen')) return 'chosen';
-  return isClosed ? 'closed' : undefined;
+/** Returns the UUID of the owner in a command; empty if there is none. */
+export function findUuid(words: Words): string {
+  return /[\da-f]{8}-[\da-f-]{27}/.exec(words.join(' '))?.[0] ?? '';
 }

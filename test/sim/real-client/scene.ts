@@ -1,4 +1,5 @@
 import type { FencepostClient } from '../../../src/client/client.ts';
+import { replyMsDefault } from '../../../src/client/routing/nodes.ts';
 import type { Knobs } from '../profile.ts';
 import { QuietCluster } from '../scenarios/quiet-cluster.ts';
 import { replaceRuntime } from './app-process.ts';
@@ -19,7 +20,7 @@ export class Scene {
   readonly #applications: Applications;
 
   static async start(nodeCount: number, knobs: Partial<Knobs> = {}): Promise<Scene> {
-    const workload = { batchCountMax: 200 };
+    const workload = { batchCountMax: 200, databases: [0], prefix: '' };
     const options = { seed: 1, nodeCount, partitionCount: 1, knobs, workload };
     return new Scene(await QuietCluster.start(options));
   }
@@ -36,7 +37,7 @@ export class Scene {
   async open(): Promise<Application> {
     const others = this.cluster.nodes.filter((node) => node !== this.cluster.leader);
     const nodeIds = [this.cluster.leader, ...others].map(({ nodeId }) => nodeId);
-    const application = this.#applications.add(nodeIds);
+    const application = this.#applications.add({ nodeIds, timeoutMs: replyMsDefault });
     await this.run(application, (client) => client.get('nothing'));
     return application;
   }
@@ -78,6 +79,6 @@ export class Scene {
 
   /** The keys that are held according to the committed log. */
   get heldKeys(): readonly string[] {
-    return this.#applications.holds.heldKeys;
+    return this.#applications.holds.held.map(({ key }) => key);
   }
 }

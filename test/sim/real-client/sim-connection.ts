@@ -9,12 +9,15 @@ import type { AppProcess } from './app-process.ts';
 export interface SimConnectionOptions {
   readonly process: AppProcess;
   readonly nodeId: number;
+  readonly database: number;
   /** The client's name. */
   readonly name: string;
   /** The network lets the TCP handshake through only after this time. */
   readonly handshakeMicros: number;
   readonly openSocket: (events: SocketEvents) => SimSocket;
   readonly onSent: (request: SentRequest) => void;
+  /** Called just before the client gets the reply to a command, or the result of its wait. */
+  readonly onResult: (command: Words, result: Reply) => void;
   /** Called when it has ended, with the commands that it has carried. */
   readonly onEnd: (commands: readonly Words[], wasHealthy: boolean) => void;
   readonly trace: (line: string) => void;
@@ -44,6 +47,8 @@ export class SimConnection implements LinkConnection {
   readonly #openedAtMicros: number;
   readonly #pending: Pending[] = [];
   readonly #commands: Words[] = [];
+  /** The commands with `ASYNC`, by their ids. */
+  readonly #waits = new Map<number, Words>();
   /** The replies that the process hasn't read, which the end of the connection may follow. */
   readonly #inbox: (Reply | 'end')[] = [];
   #isReadScheduled = false;
@@ -66,12 +71,13 @@ export class SimConnection implements LinkConnection {
   }
 
   async open(): Promise<void> {
-    const { process, handshakeMicros, name } = this.#options;
+    const { process, handshakeMicros, name, database } = this.#options;
     await new Promise<void>((resolve) => process.schedule(handshakeMicros, 'poll', resolve));
     this.hasConnected = this.isOpen;
     const login = [
       ['AUTH', app.name, app.password],
       ['CLIENT', 'SETNAME', name],
+      ...(database === 0 ? [] : [['SELECT', database]]),
     ];
     for (const reply of await Promise.all(login.map((words) => this.#send(words)))) {
       if (reply.kind === 'error') throw replyErrorOf(reply.text);
@@ -85,7 +91,9 @@ export class SimConnection implements LinkConnection {
       onFailure(failure);
     };
     this.#commands.push(words);
+    if (words.at(-2) === 'ASYNC') this.#waits.set(Number(words.at(-1)), words);
     this.#send(words).then((reply) => {
+      this.#noteResults(words, reply);
       if (reply.kind === 'error') void fail(replyErrorOf(reply.text));
       else onReply(plainOf(reply));
     }, fail);
@@ -138,6 +146,15 @@ export class SimConnection implements LinkConnection {
 
   get #nowMicros(): number {
     return this.#options.process.options.scheduler.nowMicros;
+  }
+
+  #noteResults(words: Words, reply: Reply): void {
+    if (words[0] !== 'KPOLL' || reply.kind !== 'array') return this.#options.onResult(words, reply);
+    for (const pair of reply.items) {
+      const [id, result] = pair.kind === 'array' ? pair.items : [];
+      const wait = id && this.#waits.get(Number(plainOf(id)));
+      if (wait && result) this.#options.onResult(wait, result);
+    }
   }
 
   #send(words: Words): Promise<Reply> {
