@@ -550,7 +550,7 @@ export class Examination {
     const { lapse } = suspicion;
     const hasRandomOwner = lapse.owners.some(looksRandom);
     // A later lease has had its release, so this one is left over: two ShedLock jobs overlapped.
-    const releasedToken = this.state.lapses.find(subject.key)?.lastReleased?.token ?? 0;
+    const releasedToken = this.state.lapses.findEnds(subject)?.lastReleased?.token ?? 0;
     const isLeftOver = action === 'release' && releasedToken > lapse.lease.token;
     // Threads with one constant owner seem to retry, but then no release would be left over.
     if (isLeftOver && !hasRandomOwner) lapse.isRetried = false;

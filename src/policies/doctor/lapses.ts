@@ -50,12 +50,18 @@ export interface KeyLapses {
   /** Those of all lapses. Most requests name none of them, and need no look at the lapses. */
   readonly owners: readonly ByteString[];
   readonly bytes: number;
-  lastEnded: Successor | undefined;
-  lastReleased: Successor | undefined;
+}
+
+/** The last ends of a key's leases in one database. */
+export interface Ends {
+  readonly lastEnded: Successor;
+  readonly lastReleased: Successor | undefined;
 }
 
 interface StoredLapses extends KeyLapses, Linked<StoredLapses> {
   readonly key: ByteString;
+  /** One for each database in which the key has had a lapse. */
+  ends: readonly Ends[];
 }
 
 /** The keys with the same `groupOf`, in the order of their last lapses. */
@@ -98,8 +104,11 @@ export class Lapses {
   }
 
   find(key: ByteString): KeyLapses | undefined {
-    if (this.#byKey.size === 0 || this.#filter[this.#slotOf(key)] === 0) return undefined;
-    return this.#byKey.get(key);
+    return this.#find(key);
+  }
+
+  findEnds({ db, key }: Pick<Lease, 'db' | 'key'>): Ends | undefined {
+    return this.#find(key)?.ends.find(({ lastEnded }) => lastEnded.db === db);
   }
 
   /** Returns the lapses of a key that are still remembered, oldest first. */
@@ -146,11 +155,13 @@ export class Lapses {
 
   /** Records the end of a lease, which concerns the earlier lapses of its key. */
   noteEnd(lease: Lease, isReleased: boolean): void {
-    const known = this.find(lease.key);
-    if (known === undefined) return;
     const { db, key, token, grant } = lease;
-    known.lastEnded = { db, token, grant };
-    if (isReleased) known.lastReleased = known.lastEnded;
+    const known = this.#find(key);
+    if (!known?.all.some((lapse) => lapse.lease.db === db)) return;
+    const lastEnded = { db, token, grant };
+    const lastReleased = isReleased ? lastEnded : this.findEnds(lease)?.lastReleased;
+    const others = known.ends.filter((each) => each.lastEnded.db !== db);
+    known.ends = others.concat({ lastEnded, lastReleased });
     for (const owner of ownersOf(lease)) {
       if (!known.owners.includes(owner)) continue;
       const holder = findAcquirer(lease);
@@ -176,6 +187,11 @@ export class Lapses {
     lapse.metToken = Math.max(lapse.metToken, update.metToken ?? 0);
   }
 
+  #find(key: ByteString): StoredLapses | undefined {
+    if (this.#byKey.size === 0 || this.#filter[this.#slotOf(key)] === 0) return undefined;
+    return this.#byKey.get(key);
+  }
+
   #slotOf(key: ByteString): number {
     return hashKey(key, 0) & (this.#filter.length - 1);
   }
@@ -190,8 +206,7 @@ export class Lapses {
       // Unlike `flatMap`, `concat` allocates no spare capacity.
       owners: noOwners.concat(...all.map((lapse) => lapse.owners)),
       bytes: all.reduce((sum, lapse) => sum + bytesOfLapse(lapse), 0),
-      lastEnded: known?.lastEnded,
-      lastReleased: known?.lastReleased,
+      ends: known?.ends ?? noEnds,
       older: undefined,
       newer: undefined,
     };
@@ -241,6 +256,8 @@ export class Lapses {
 }
 
 const noOwners: readonly ByteString[] = [];
+
+const noEnds: readonly Ends[] = [];
 
 function bytesOfLapse({ lease: { key, value, grant } }: Lapse): number {
   return lapseBytes + key.length + 2 * (value.length + grant.length);

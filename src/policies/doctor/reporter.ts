@@ -267,7 +267,7 @@ export class Reporter {
   #findSuccessor(lapse: Lapse, current: Lease | undefined): Rival | undefined {
     const { lease } = lapse;
     const { state } = this.#request;
-    const known = state.lapses.find(lease.key);
+    const known = state.lapses.findEnds(lease);
     // The lapses learn of an end from the log, so they lack one that isn't committed yet.
     const committed = state.findCommitted(lease.db, lease.key);
     const isOwn = lapse.owners.some((owner) => hasOwner(committed, owner));

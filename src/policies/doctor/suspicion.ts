@@ -90,7 +90,8 @@ function mayBeNoLock(request: Examination, lapse: Lapse, current: Lease | undefi
   if (owners.some(looksRandom)) return false;
   if (ending === 'flushed') return true;
   if (current !== undefined && isNumber(lease.value)) return true;
-  const { all = [], lastReleased } = request.state.lapses.find(lease.key) ?? {};
+  const { all = [] } = request.state.lapses.find(lease.key) ?? {};
+  const { lastReleased } = request.state.lapses.findEnds(lease) ?? {};
   const since = all.filter((it) => it.lease.token > (lastReleased?.token ?? 0));
   return (
     since.filter((it) => it.ending === 'expired' && it.lease.db === lease.db).length >=

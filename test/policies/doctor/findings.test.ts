@@ -67,6 +67,14 @@ describe('a late holder', () => {
     expect(clinic.messages[0]).toMatch(/No other lease began meanwhile\.$/);
   });
 
+  test('overlaps with a released lease, although another database has used the name since', () => {
+    const clinic = new Clinic().handOver();
+    for (const line of ['DEL k', 'SELECT 3', 'SET k c NX PX 1000', 'DEL k'])
+      clinic.mailer.say(line);
+    clinic.billing.eval(RELEASE, 'k a');
+    expect(clinic.summary()).toContain('late-holder billing 1 !');
+  });
+
   test('overlaps with a lease that is already released', () => {
     const clinic = new Clinic().handOver();
     clinic.mailer.say('DEL k');
