@@ -8,6 +8,16 @@ export function splitAddress(address: string): { readonly host: string; readonly
   return { host, port: Number(port) };
 }
 
+/** Returns `host:port`. An IPv6 host gets brackets. */
+export function joinAddress(host: string, port: number): string {
+  return `${host.includes(':') ? `[${host}]` : host}:${port}`;
+}
+
+/** Removes the brackets around an IPv6 host. */
+export function withoutBrackets(host: string): string {
+  return host.replace(/^\[(.*)\]$/, '$1');
+}
+
 /** Whether an IP address belongs to the loopback interface (RFC 1122, RFC 4291). */
 export function isLoopbackAddress(address: string): boolean {
   const ip4 = address.startsWith('::ffff:') ? address.slice('::ffff:'.length) : address;

@@ -5,11 +5,15 @@ import { displayText, encodeText, isBinary } from './lossless-text.ts';
  *
  * Parsers reject or replace the unpaired surrogates of `decodeText`. So a field such as `name`
  * whose bytes aren't UTF-8 has replacement characters, and `nameBase64` has the exact bytes.
+ *
+ * @param names the fields that have another name in JSON, at any depth
  */
-export function jsonText(value: unknown): string {
-  const plain = JSON.stringify(value);
+export function jsonText(value: unknown, names?: ReadonlyMap<string, string>): string {
   // A replacer is slow, and few values need it.
-  const text = plain.includes('\\udc') ? JSON.stringify(value, withBase64) : plain;
+  let text = names === undefined ? JSON.stringify(value) : undefined;
+  if (text === undefined || text.includes('\\udc')) {
+    text = JSON.stringify(value, (_, each: unknown) => withBase64(each, names));
+  }
   return text.replace(/[^ -~]/gu, (character) =>
     displayText(character) === character ? character : character.replace(/[\s\S]/g, escapeUnit),
   );
@@ -20,11 +24,12 @@ export function lossyText(text: string): string {
   return encodeText(text).toString('utf8');
 }
 
-function withBase64(_name: string, value: unknown): unknown {
+function withBase64(value: unknown, names?: ReadonlyMap<string, string>): unknown {
   if (typeof value === 'string') return lossyText(value);
   if (typeof value !== 'object' || value === null || Array.isArray(value)) return value;
   const fields: Record<string, unknown> = {};
-  for (const [name, field] of Object.entries(value)) {
+  for (const [ownName, field] of Object.entries(value)) {
+    const name = names?.get(ownName) ?? ownName;
     fields[name] = field;
     if (typeof field === 'string' && isBinary(field)) {
       fields[`${name}Base64`] = encodeText(field).toString('base64');

@@ -76,6 +76,18 @@ export function escapeInvisible(text: string): string {
   });
 }
 
+/** Replaces Redis' escapes in the text between double quotes. `\xHH` is a byte, not a character. */
+export function unescapeText(text: string): string {
+  const bytes = encodeText(text)
+    .toString('latin1')
+    .replaceAll(/\\(?:x([0-9a-fA-F]{2})|(.))/gs, (_, hex?: string, char = '') =>
+      hex === undefined ? (escaped[char] ?? char) : String.fromCharCode(Number.parseInt(hex, 16)),
+    );
+  return decodeText(bytes);
+}
+
+const escaped: Readonly<Record<string, string>> = { n: '\n', r: '\r', t: '\t', b: '\b', a: '\x07' };
+
 const invisible = /[\p{Cc}\p{Cf}\p{Cs}\p{Zl}\p{Zp}]|(?! )\p{Zs}/u;
 
 const everyInvisible = new RegExp(invisible, 'gu');

@@ -1,6 +1,7 @@
 import { once } from 'node:events';
 import type { Writable } from 'node:stream';
-import { displayText, encodeText, isBinary, quoteText } from '../base/lossless-text.ts';
+import { jsonText } from '../base/json-text.ts';
+import { displayText, quoteText } from '../base/lossless-text.ts';
 
 type Cell = string | number | null | undefined;
 
@@ -79,27 +80,8 @@ export class Output {
 
 const chunkLength = 16 * 1024;
 
-/**
- * JSON has no bytes, and other parsers replace unpaired surrogates. So a value that isn't UTF-8
- * gets a second field, such as `ownerBase64`.
- */
 function toJson(result: object): string {
-  const json = JSON.stringify(result, (_, value: unknown) => {
-    if (typeof value !== 'object' || value === null || Array.isArray(value)) return value;
-    return Object.fromEntries(Object.entries(value).flatMap(jsonFields));
-  });
-  // JSON allows these control codes.
-  return json.replace(/[\x7f-\x9f]/g, (code) => `\\u00${code.charCodeAt(0).toString(16)}`);
-}
-
-function jsonFields([ownName, value]: [string, unknown]): [string, unknown][] {
-  const name = jsonNames.get(ownName) ?? ownName;
-  if (typeof value !== 'string' || !isBinary(value)) return [[name, value]];
-  const bytes = encodeText(value);
-  return [
-    [name, bytes.toString()],
-    [`${name}Base64`, bytes.toString('base64')],
-  ];
+  return jsonText(result, jsonNames);
 }
 
 /** A longer cell overflows. Otherwise, one long name would add its length to every row. */

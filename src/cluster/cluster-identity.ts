@@ -1,5 +1,6 @@
 import { createHash } from 'node:crypto';
 import path from 'node:path';
+import { joinAddress, splitAddress } from '../base/address.ts';
 import { FencepostError } from '../base/errors.ts';
 import { isComment } from '../base/saved-text.ts';
 import { type Disk, nodeDisk, systemCode } from '../store/platform.ts';
@@ -73,7 +74,7 @@ export function listenAddress(
   peers: ReadonlyMap<number, string>,
 ): Endpoint {
   const address = peers.get(nodeId);
-  const own = address === undefined ? undefined : endpointOf(address);
+  const own = address === undefined ? undefined : splitAddress(address);
   if (own !== undefined && peerPort !== 0 && own.port !== peerPort) {
     const what = `--peer-port is ${peerPort}, but --peers gives node ${nodeId} port ${own.port}`;
     throw new FencepostError('BAD_OPTION', what);
@@ -92,7 +93,7 @@ export function laterListenAddress(
   peerAddress: string,
 ): Endpoint {
   if (peerAddress === '') return listenAddress(cluster, peers);
-  const { host, port } = endpointOf(peerAddress);
+  const { host, port } = splitAddress(peerAddress);
   return { host: cluster.peerHost || host, port: cluster.peerPort || port };
 }
 
@@ -108,20 +109,13 @@ export function movedListenAddress(
   const address = peers.get(nodeId);
   const before = laterListenAddress(cluster, stored.peers, stored.peerAddress);
   if (address === undefined || address === stored.peers.get(nodeId)) return before;
-  const { host, port } = endpointOf(address);
+  const { host, port } = splitAddress(address);
   const keepsHost = cluster.peerHost !== '' || ['0.0.0.0', '::'].includes(before.host);
   return { host: keepsHost ? before.host : host, port: cluster.peerPort || port };
 }
 
-/** Parses `host:port`. An IPv6 host is in brackets. */
-function endpointOf(address: string): Endpoint {
-  const colon = address.lastIndexOf(':');
-  const host = address.slice(0, colon).replace(/^\[(.*)\]$/, '$1');
-  return { host, port: Number(address.slice(colon + 1)) };
-}
-
 export function textOf({ host, port }: Endpoint): string {
-  return host.includes(':') ? `[${host}]:${port}` : `${host}:${port}`;
+  return joinAddress(host, port);
 }
 
 /**

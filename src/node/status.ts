@@ -1,3 +1,4 @@
+import { splitAddress } from '../base/address.ts';
 import { protocolVersions } from '../base/versions.ts';
 import type { Cluster } from '../cluster/cluster.ts';
 import { publicClusterId } from '../cluster/cluster-identity.ts';
@@ -219,7 +220,9 @@ function nodesOf(
     .sort(([left], [right]) => left - right)
     .map(([nodeId, peerAddress]): ClusterNode => {
       const hello = nodeId === self ? cluster.hello() : cluster.helloOf(nodeId);
-      const { host, port } = hostAndPort(hello?.clientAddress ?? '');
+      const { host, port } = hello?.clientAddress
+        ? splitAddress(hello.clientAddress)
+        : { host: '', port: 0 };
       const role = roleOf(nodeId, partitions);
       // Until the founders are recorded, all peers are meant to vote.
       const requestedRole = recorded.size === 0 ? 'voter' : recorded.get(nodeId);
@@ -282,14 +285,6 @@ function groupOf(partition: Partition, cluster: Cluster, partitionCount: number)
 
 function nodeIdsOf(ids: readonly ReplicaId[]): readonly number[] {
   return [...new Set(ids.map(nodeOf))].sort((left, right) => left - right);
-}
-
-/** Parses `host:port`. An IPv6 host is in brackets. */
-function hostAndPort(address: string): { readonly host: string; readonly port: number } {
-  const colon = address.lastIndexOf(':');
-  if (colon === -1) return { host: '', port: 0 };
-  const host = address.slice(0, colon).replace(/^\[(.*)\]$/, '$1');
-  return { host, port: Number(address.slice(colon + 1)) };
 }
 
 /** The node ID of a node that isn't part of a cluster. */

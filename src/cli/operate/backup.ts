@@ -2,6 +2,7 @@ import fs from 'node:fs';
 import { open } from 'node:fs/promises';
 import { pipeline } from 'node:stream/promises';
 import { FencepostError } from '../../base/errors.ts';
+import { quoteForShell } from '../../base/shell-quoting.ts';
 import type { Connection } from '../../client/connection/connection.ts';
 import { ClusterDownError, ReplyError } from '../../client/errors.ts';
 import {
@@ -16,7 +17,6 @@ import { diskError, nodeDisk, syncHandle } from '../../store/platform.ts';
 import { publishDraft } from '../../store/replace-file.ts';
 import { chooseNode, closeAfter, type NodeFailure } from '../choose-node.ts';
 import { formatTable, type Output } from '../output.ts';
-import { shellWord } from '../setup/settings.ts';
 import { describeKept, keepOtherBackup } from './keep-backup.ts';
 
 /**
@@ -53,7 +53,7 @@ const folderNote =
 
 export function restoreAdvice(file: string): string {
   return (
-    `\nNext, run "fencepost cluster setup --restore ${shellWord(file)}" in the cluster's ` +
+    `\nNext, run "fencepost cluster setup --restore ${quoteForShell(file)}" in the cluster's ` +
     'folder, with the addresses of the surviving and the new machines.'
   );
 }

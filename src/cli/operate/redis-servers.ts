@@ -1,10 +1,11 @@
 import { readFileSync } from 'node:fs';
 import { isIP } from 'node:net';
 import { checkServerIdentity, type PeerCertificate } from 'node:tls';
+import { joinAddress } from '../../base/address.ts';
 import { FencepostError } from '../../base/errors.ts';
 import type { Login } from '../../client/connection/connection.ts';
 import { parseRedisUrl } from '../../client/options/redis-url.ts';
-import { joinAddress, redisPort } from '../../client/options/settings.ts';
+import { redisPort } from '../../client/options/settings.ts';
 import { readPasswordFile } from '../../config/secret-files.ts';
 import { SLOT_COUNT } from '../../keyspace/slot.ts';
 import { type ClientFlags, callOptionsOf, readTlsFiles } from '../connection-options.ts';

@@ -1,5 +1,6 @@
 import fs from 'node:fs';
 import { FencepostError, messageOf } from '../../base/errors.ts';
+import { quoteForShell } from '../../base/shell-quoting.ts';
 import { ClusterDownError, ReplyError } from '../../client/errors.ts';
 import { type ClientOptions, readSettings } from '../../client/options/settings.ts';
 import { isMistake } from '../../client/routing/failures.ts';
@@ -17,7 +18,6 @@ import {
 import { type Candidate, type Choice, chooseNode, closeAfter } from '../choose-node.ts';
 import { withLoginHint, writeError } from '../exit-codes.ts';
 import type { Output } from '../output.ts';
-import { shellWord } from '../setup/settings.ts';
 import { download, pieceMsDefault, restoreAdvice, saveBackup } from './backup.ts';
 import { describeKept } from './keep-backup.ts';
 
@@ -69,7 +69,7 @@ async function save(file: string, results: (Survivor | LeftOut)[], output: Outpu
   const { pieces, isComplete, createdAtMs, sources } = combination;
   const newer = leftOut.filter(({ mayBeNewer }) => mayBeNewer).map(({ address }) => address);
   if (newer.length > 0 && !isComplete) {
-    const others = shellWord(survivors.map(({ address }) => address).join());
+    const others = quoteForShell(survivors.map(({ address }) => address).join());
     throw new FencepostError(
       'NO_REPLY',
       `saved nothing, because ${newer.join(' and ')} may have newer data. To save such a node's ` +

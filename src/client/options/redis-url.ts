@@ -1,3 +1,4 @@
+import { withoutBrackets } from '../../base/address.ts';
 import { FencepostError } from '../../base/errors.ts';
 
 /** The parts of a `redis://` or `rediss://` URL. Those that it omits are undefined. */
@@ -36,7 +37,7 @@ export function parseRedisUrl(text: string): RedisUrl {
   const hasColon = /:.*@/.test(authority);
   const [username, password] = hasColon ? [url.username, url.password] : ['', url.username];
   return {
-    host: decode(url.hostname).replace(/^\[(.*)\]$/, '$1'),
+    host: withoutBrackets(decode(url.hostname)),
     port: url.port === '' ? undefined : Number(url.port),
     username: decode(username) || undefined,
     password: onlyOne('password', [decode(password), query.get('password')]),

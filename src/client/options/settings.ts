@@ -1,4 +1,4 @@
-import { splitAddress } from '../../base/address.ts';
+import { joinAddress, splitAddress, withoutBrackets } from '../../base/address.ts';
 import type { Login } from '../connection/connection.ts';
 import { type IoredisConnection, isIoredis, readIoredis } from './ioredis-options.ts';
 import type { TlsOptions } from './ioredis-types.ts';
@@ -120,10 +120,6 @@ export function readSettings(
     name,
     timeoutMs: options.timeoutMs,
   };
-}
-
-export function joinAddress(host: string, port: number): string {
-  return `${host.includes(':') ? `[${host}]` : host}:${port}`;
 }
 
 /** Splits a list of addresses and URLs at its commas, except for those in a password. */
@@ -264,7 +260,7 @@ function readNode(value: unknown, what: string): Node {
 }
 
 function readHost(value: unknown, what: string): string {
-  const host = readText(value, what).replace(/^\[(.*)\]$/, '$1');
+  const host = withoutBrackets(readText(value, what));
   // A single colon precedes a port.
   if (/^[^/@\s]+$/.test(host) && host.split(':').length !== 2 && !isPort(host)) return host;
   throw badOption(`${what} must be a host name or an IP address, without a port, login or scheme`);

@@ -1,6 +1,7 @@
+import { joinAddress } from '../../base/address.ts';
 import { encodeText } from '../../base/lossless-text.ts';
 import { slotOf } from '../../keyspace/slot.ts';
-import { joinAddress, type Settings } from '../options/settings.ts';
+import type { Settings } from '../options/settings.ts';
 import { runtime } from '../runtime.ts';
 import { type Lane, type LaneName, patienceMsMax } from './lane.ts';
 

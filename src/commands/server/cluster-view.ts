@@ -1,3 +1,4 @@
+import { joinAddress } from '../../base/address.ts';
 import type { ByteString } from '../../base/byte-string.ts';
 import { formatDuration } from '../../base/duration-text.ts';
 import { decodeText, quoteText } from '../../base/lossless-text.ts';
@@ -93,7 +94,7 @@ export function portFor(
 /** Returns the `host:port` of a node for a Redlock library, if the node is known to have one. */
 export function findRedlockAddress({ clientHost, redlockPort }: ClusterNode): string | undefined {
   if (redlockPort === undefined) return undefined;
-  return `${clientHost.includes(':') ? `[${clientHost}]` : clientHost}:${redlockPort}`;
+  return joinAddress(clientHost, redlockPort);
 }
 
 export type ClusterGroupRole = 'leader' | 'follower' | 'candidate' | 'pre-candidate' | 'learner';
