@@ -6,6 +6,7 @@ import { Command } from 'commander';
 import { displayText, quoteText } from '../../base/lossless-text.ts';
 import type { FencepostClient } from '../../client/client.ts';
 import { escapeGlob } from '../../client/command-keys.ts';
+import { refuseLostBytes } from '../arguments.ts';
 import { findMilliseconds } from '../duration.ts';
 import { reportFailure, writeUsageError } from '../exit-codes.ts';
 import { translateRedisOptions } from '../redis-options.ts';
@@ -66,6 +67,7 @@ export const shell: Action = async ({ client, connection, isJson, isQuoted, serv
     interrupted = new AbortController();
     const { signal } = interrupted;
     try {
+      refuseLostBytes(line);
       const program = createProgram(signal);
       // The shell has no such options, but `-h HOST` must fail instead of showing the help.
       const args = translateRedisOptions(program, words);

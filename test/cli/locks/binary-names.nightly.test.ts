@@ -137,22 +137,21 @@ test('call sends and shows bytes', async () => {
   expect((await runFencepost(args, { env })).stdout).toBe('"\\xff\\x00\\n"\n');
 });
 
-test.runIf(process.platform === 'linux')(
-  "an argument that isn't UTF-8 keeps its bytes",
-  async () => {
-    const script = '"$0" "$1" lock "$(printf "caf\\351")"';
-    const options = { env: { ...process.env, ...env } };
-    expect(
-      spawnSync('sh', ['-c', script, process.execPath, fencepostCommand], options).status,
-    ).toBe(0);
-    expect(await redis.keysBuffer('*')).toEqual([Buffer.from('café', 'latin1')]);
+test.each(['lock "$name"', 'run job echo "$name"'])(
+  "an argument that isn't UTF-8 is refused: %s",
+  async (words) => {
+    const script = `name=$(printf 'caf\\351'); "$0" "$1" ${words}`;
+    const options = { env: { ...process.env, ...env }, encoding: 'utf8' } as const;
+    const result = spawnSync('sh', ['-c', script, process.execPath, fencepostCommand], options);
+    expect(result).toMatchObject({ status: 64, stdout: '' });
+    expect(result.stderr).toContain('use --quoted-input');
+    expect(await redis.dbsize()).toBe(0);
   },
 );
 
-test('a name whose bytes may have been lost is refused', async () => {
-  const throughNpx = { ...env, npm_lifecycle_script: 'fencepost' };
-  const { code, stderr } = await runFencepost(['lock', 'caf\ufffd'], { env: throughNpx });
-  expect([code, stderr]).toEqual([64, expect.stringContaining('use --quoted-input')]);
+test('the shell names the encoding of a script that it cannot read', async () => {
+  const { code, stderr } = await runFencepost(['shell'], { env, input: '\ufffdg\0e\0t\0\n' });
+  expect([code, stderr]).toEqual([64, expect.stringContaining("isn't UTF-8")]);
 });
 
 test('force releases a lock with the most holders that it can have', async () => {
