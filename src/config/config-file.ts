@@ -1,14 +1,14 @@
 import { createHash } from 'node:crypto';
 import fs from 'node:fs';
 import { BadOptionsError, messageOf } from '../base/errors.ts';
-import { decodeText, encodeText, isBinary, quoteText } from '../base/lossless-text.ts';
-import { decodeSavedText, encodeSavedText, placeOf } from '../base/saved-text.ts';
+import { isBinary, quoteText, unescapeText } from '../base/lossless-text.ts';
+import { placeOf, readSavedLines, readTextToEdit } from '../base/saved-text.ts';
 import { replaceFile } from '../store/replace-file.ts';
 import { checkSetting } from './check-setting.ts';
 import { chosenSettings, findSetting } from './config-table.ts';
 import { addPatterns, splitPatterns } from './key-patterns.ts';
 import { findDanger, findDefaultPassword, isHarmless } from './redis-settings.ts';
-import { findOddity, forFlag, notUtf8, type ReadFile } from './secret-files.ts';
+import { findOddity, forFlag, type ReadFile } from './secret-files.ts';
 
 /*
  * The configuration file (`--config`). It has the syntax of redis.conf: one setting per line, a
@@ -54,7 +54,7 @@ class ConfigReader implements ConfigFile {
   }
 
   read(file: string): void {
-    const { lines } = decodeSavedText(this.#readFile(file), file);
+    const lines = readSavedLines(this.#readFile(file), file);
     this.#open.add(file);
     for (const [at, line] of lines.entries()) {
       const words = splitLine(line);
@@ -100,7 +100,7 @@ class ConfigReader implements ConfigFile {
     if (values.length === 0 || (values.length > 1 && !takesSeveral)) {
       return `'${name}' needs one value, got ${values.length}; put quotes around spaces`;
     }
-    if (isBinary(value)) return `${notUtf8}, in which \\xe4 is \\xc3\\xa4`;
+    if (isBinary(value)) return 'the escapes are not UTF-8, in which \\xe4 is \\xc3\\xa4';
     if (setting === undefined) return this.#include(value);
     if (setting.kind === 'patterns') return this.#addPatterns(name, values);
     const checked = checkSetting(setting, value);
@@ -150,7 +150,7 @@ function splitLine(line: string): readonly string[] | undefined {
   const word = /\s*(?:"((?:[^"\\]|\\.)*)"|'((?:[^'\\]|\\.)*)'|([^\s"']+))(?=\s|$)/sy;
   while (word.lastIndex < text.length) {
     const [, escaped, literal, plain] = word.exec(text) ?? [];
-    if (escaped !== undefined) words.push(withoutEscapes(escaped));
+    if (escaped !== undefined) words.push(unescapeText(escaped));
     else if (literal !== undefined) words.push(literal.replaceAll("\\'", "'"));
     else if (plain !== undefined) words.push(plain);
     else return undefined;
@@ -158,27 +158,9 @@ function splitLine(line: string): readonly string[] | undefined {
   return words;
 }
 
-const escapes: Readonly<Record<string, string>> = {
-  n: '\n',
-  r: '\r',
-  t: '\t',
-  b: '\b',
-  a: '\x07',
-};
-
-/** As in Redis, `\xHH` is a byte, not a character. */
-function withoutEscapes(text: string): string {
-  const bytes = encodeText(text)
-    .toString('latin1')
-    .replaceAll(/\\(?:x([0-9a-fA-F]{2})|(.))/gs, (_, hex?: string, char = '') =>
-      hex === undefined ? (escapes[char] ?? char) : String.fromCharCode(Number.parseInt(hex, 16)),
-    );
-  return decodeText(bytes);
-}
-
 /**
  * Changes settings in a configuration file (CONFIG REWRITE). Replaces the file atomically, and
- * keeps its other lines, its encoding and its line ends.
+ * keeps its other lines.
  *
  * @param changes undefined removes a setting
  * @throws Error if the file can't be written
@@ -189,9 +171,7 @@ export function rewriteConfigFile(
 ): void {
   // Reading a pipe again would block.
   if (!fs.statSync(file).isFile()) throw new Error('it is not a regular file');
-  const saved = decodeSavedText(fs.readFileSync(file), file);
-  const lines = rewriteConfig(saved.lines.join('\n'), changes).split('\n');
-  replaceFile(file, encodeSavedText({ ...saved, lines }));
+  replaceFile(file, rewriteConfig(readTextToEdit(fs.readFileSync(file), file), changes));
 }
 
 const rewriteMark = '# Added by CONFIG REWRITE';

@@ -1,6 +1,5 @@
 import { FencepostError, messageOf } from '../base/errors.ts';
-import { isBinary } from '../base/lossless-text.ts';
-import { decodeSavedText, isComment, placeOf } from '../base/saved-text.ts';
+import { checkReadable, isComment, placeOf, readSavedLines } from '../base/saved-text.ts';
 
 /* The files with a password or with cluster secrets. No message quotes their content. */
 
@@ -18,21 +17,20 @@ export function readPasswordFile(
   warn?: (message: string) => void,
 ): string {
   return forFlag('--requirepass-file', () => {
-    const [password = '', ...others] = decodeSavedText(readFile(file), file).lines;
+    const [password = '', ...others] = readSavedLines(readFile(file), file);
     const place = placeOf(file, 0);
     if (password === '') throw new Error(`the first line of ${file} is empty`);
-    if (isBinary(password)) throw new Error(`${place}: ${notUtf8}`);
     const hasMore = others.some((line) => line.trim() !== '');
     if (isComment(password) || (password.startsWith('#') && hasMore)) {
       throw new Error(`${place}: this looks like a comment, but the first line is the password`);
     }
+    // A password may start with #.
+    checkReadable(password, place);
     const oddity = findOddity(password);
     if (oddity !== undefined) warn?.(`${place}: the password includes ${oddity}`);
     return password;
   });
 }
-
-export const notUtf8 = 'the value is not UTF-8; save the file as UTF-8';
 
 /** Describes the part of a password that its author probably didn't mean. */
 export function findOddity(password: string): string | undefined {
@@ -52,7 +50,7 @@ const secretBytesMin = 16;
  */
 export function readSecretFile(file: string, readFile: ReadFile): Buffer {
   return forFlag('--cluster-secret-file', () => {
-    const secrets = secretsIn(decodeSavedText(readFile(file), file).lines, file);
+    const secrets = secretsIn(readSavedLines(readFile(file), file), file);
     return Buffer.from([...new Set(secrets)].join('\n'));
   });
 }
@@ -71,7 +69,6 @@ function secretsIn(lines: readonly string[], file: string): readonly string[] {
           'secret that starts with #, as docs/operate/tls.md describes',
       );
     }
-    if (isBinary(secret)) throw invalid(notUtf8);
     if (isShort)
       throw invalid(`the secret is shorter than ${secretBytesMin} characters; ${advice}`);
     if (secrets.length === 2) throw invalid('a third secret, but at most two secrets can be valid');

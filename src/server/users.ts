@@ -5,8 +5,8 @@ import type { Logger } from 'pino';
 import { type ByteString, byteStringOfText, bytesOf } from '../base/byte-string.ts';
 import { assert, BadOptionsError, FencepostError, messageOf } from '../base/errors.ts';
 import { limits } from '../base/limits.ts';
-import { decodeText, encodeText } from '../base/lossless-text.ts';
-import { decodeSavedText, placeOf } from '../base/saved-text.ts';
+import { decodeText } from '../base/lossless-text.ts';
+import { placeOf, readSavedLines } from '../base/saved-text.ts';
 import { createCommandTable } from '../commands/command.ts';
 import type { UsersFileState } from '../commands/server/cluster-view.ts';
 import { changesRequest, loadRequest } from '../commands/users/acl.ts';
@@ -50,14 +50,20 @@ function aclFileOf(path: string): AclFile | undefined {
   return {
     path,
     read: () => decodeAclFile(readFileSync(path), path),
-    // The file contains password hashes, so only its owner may read it.
-    write: (text) => replaceFile(path, bytesOf(text), { mode: 0o600 }),
+    write: (text) => {
+      // The next start would refuse a file with such bytes.
+      if (bytesOf(text).toString().includes('\ufffd')) {
+        throw new Error("a name or a pattern of a user isn't UTF-8; write ? for each such byte");
+      }
+      // The file contains password hashes, so only its owner may read it.
+      replaceFile(path, bytesOf(text), { mode: 0o600 });
+    },
   };
 }
 
 /** Returns the file as `parseAclFile` expects it. Comments become empty lines. */
 function decodeAclFile(content: Buffer, path: string): ByteString {
-  const lines = decodeSavedText(content, path).lines.map((line, at) => {
+  const lines = readSavedLines(content, path).map((line, at) => {
     if (/^\s*#/.test(line)) return '';
     // The rule after a tab would become part of the password.
     if (/ [><][^ ]*\t+[^ \t]/.test(line)) {
@@ -69,7 +75,7 @@ function decodeAclFile(content: Buffer, path: string): ByteString {
     }
     return line.replaceAll('\t', ' ').replace(/^ *user +/i, 'user ');
   });
-  return encodeText(lines.join('\n')).toString('latin1');
+  return byteStringOfText(lines.join('\n'));
 }
 
 function readFirstUsers(users: Users, file: AclFile): void {

@@ -174,7 +174,7 @@ describe('the configuration file', () => {
     ['replicaof a 1', "my.conf, line 2: 'replicaof' is not supported"],
     ['tls-protocols TLSv1.3', "my.conf, line 2: 'tls-protocols' is not supported"],
     ['cluster-secret-fil a', "my.conf, line 2: unknown setting 'cluster-secret-fil'"],
-    ['requirepass "p\\xe4ss"', 'my.conf, line 2: the value is not UTF-8'],
+    ['requirepass "p\\xe4ss"', 'my.conf, line 2: the escapes are not UTF-8'],
     ['include my.conf', 'my.conf, line 2: my.conf includes itself'],
     ['unixsocket /a\nport 0', "'port 0' would open a random TCP port"],
   ])('an error names the file and the line: %s', (line, message) => {

@@ -25,14 +25,14 @@ function parse(changes: Partial<Record<keyof typeof good, string | Buffer>>) {
 test.each<[string, (text: string) => string | Buffer]>([
   ['UTF-16', (text) => Buffer.from(`\ufeff${text.replaceAll('\n', '\r\n')}`, 'utf16le')],
   ['CR', (text) => text.replaceAll('\n', '\r')],
+  ['Latin-1', (text) => Buffer.from(`friendlyName: Jörg\n${text}`, 'latin1')],
+  ['double spacing', (text) => text.replaceAll('\n', '\r\r\n')],
   ['indented text with a title', (text) => `Bag Attributes\n${text.replace(/^/gm, '  ')}`],
 ])('files in %s are read', (_, save) => {
   expect(parse({ cert: save(cert), key: save(key), ca: save(good.ca) })).toEqual(parse({}));
 });
 
-test('DER, and one file with both the key and the certificate, are read', () => {
-  const der = privateKey.export({ type: 'pkcs8', format: 'der' });
-  expect(parse({ cert: new X509Certificate(cert).raw, key: der })).toEqual(parse({}));
+test('one file with both the key and the certificate is read', () => {
   expect(parse({ cert: key + cert, key: cert.trim() + key })).toEqual(parse({}));
 });
 
@@ -40,22 +40,21 @@ const secured = { type: 'pkcs8', cipher: 'aes-128-cbc', passphrase: 'word' } as 
 const otherKey = generateKeyPairSync('ed25519').privateKey.export({ type: 'pkcs8', format: 'pem' });
 
 test.each([
-  ['my.cert contains no certificate', { cert: '' }],
-  ['my.key contains no private key', { key: '' }],
+  ['my.cert is empty', { cert: '' }],
+  ['my.key is empty', { key: '' }],
   ['my.ca contains no certificate', { ca: key }],
-  ['my.ca, line 1: this PEM block is incomplete', { ca: `${cert.slice(0, 99)}\n${good.ca}` }],
-  ['this PEM block is incomplete', { cert: cert + good.ca.slice(0, 99) }],
-  ['my.cert, line 1: the certificate is incomplete', { cert: cert.replace(/\n.*\n/, '\n') }],
+  ['my.ca: certificate 1 is incomplete', { ca: `${cert.slice(0, 99)}\n${good.ca}` }],
+  ['my.cert: certificate 2 is incomplete', { cert: cert + good.ca.slice(0, 99) }],
+  ['my.cert: certificate 1 is incomplete', { cert: cert.replace(/\n.*\n/, '\n') }],
   ['the key in my.key does not match the first certificate in my.cert', { key: otherKey }],
   ['does not match the first certificate', { cert: good.ca + cert }],
+  ['my.key: the key is encrypted', { key: privateKey.export({ ...secured, format: 'pem' }) }],
   [
-    'my.key, line 1: the key is encrypted',
-    { key: privateKey.export({ ...secured, format: 'pem' }) },
+    "my.key contains no private key in PEM; convert DER with 'openssl pkey",
+    { key: privateKey.export({ type: 'pkcs8', format: 'der' }) },
   ],
-  [
-    'my.key is no private key, or is encr',
-    { key: privateKey.export({ ...secured, format: 'der' }) },
-  ],
+  ["in PEM; convert DER with 'openssl x509", { cert: new X509Certificate(cert).raw }],
+  ['my.key: the key is incomplete', { key: key.slice(0, 99) }],
 ])('refuses: %s', (message, changes) => {
   expect(() => parse(changes)).toThrow(message);
 });
@@ -69,7 +68,7 @@ test('an emptied certificate is refused at the start, on reload and by CONFIG SE
   const files = new CertificateFiles([own.cert, own.key], log);
   onTestFinished(() => files.stop());
   const { context } = files;
-  const problem = `${own.cert} contains no certificate`;
+  const problem = `${own.cert} is empty`;
   expect(files.reloadFor([['tls-cert-file', own.cert]])).toBeUndefined();
   writeFileSync(own.cert, '');
   expect(files.reloadFor([['tls-cert-file', own.cert]])?.text).toContain(problem);

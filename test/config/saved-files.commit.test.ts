@@ -4,10 +4,10 @@ import { join } from 'node:path';
 import fc from 'fast-check';
 import { afterAll, describe, expect, test } from 'vitest';
 import { FencepostError } from '../../src/base/errors.ts';
-import { decodeSavedText, encodeSavedText } from '../../src/base/saved-text.ts';
+import { readSavedLines } from '../../src/base/saved-text.ts';
 import { storedSecret } from '../../src/cluster/cluster-identity.ts';
 import { Config, readSettings, type SettingSources } from '../../src/config/config.ts';
-import { rewriteConfig } from '../../src/config/config-file.ts';
+import { rewriteConfig, rewriteConfigFile } from '../../src/config/config-file.ts';
 import { readPasswordFile, readSecretFile } from '../../src/config/secret-files.ts';
 import { createUsers } from '../../src/server/users.ts';
 import { Connection } from '../harness/connection.ts';
@@ -32,7 +32,7 @@ const savers = fc
     endsLast: fc.boolean(),
   })
   .map(({ encoding, mark, end, endsLast }) => (lines: readonly string[]): Buffer => {
-    const text = mark + lines.join(end) + (endsLast ? end : '');
+    const text = (encoding === 'utf8' ? mark : '\ufeff') + lines.join(end) + (endsLast ? end : '');
     const bytes = Buffer.from(text, encoding === 'utf8' ? 'utf8' : 'utf16le');
     return encoding === 'utf16be' ? bytes.swap16() : bytes;
   });
@@ -75,14 +75,6 @@ describe('however a file is saved', () => {
     fc.assert(property, { seed, numRuns: 200 });
   });
 
-  test('writing it again gives the same bytes', () => {
-    const property = fc.property(savers, fc.array(passwords), (save, lines) => {
-      const bytes = save(['first line', ...lines]);
-      expect(encodeSavedText(decodeSavedText(bytes, 'f'))).toEqual(bytes);
-    });
-    fc.assert(property, { seed });
-  });
-
   test('any bytes are read or refused with the name of the file', () => {
     const property = fc.property(fc.uint8Array({ maxLength: 60, size: 'max' }), (array) => {
       const bytes = Buffer.from(array);
@@ -103,12 +95,43 @@ describe('however a file is saved', () => {
     fc.assert(property, { seed, numRuns: 1_000 });
   });
 
-  test('UTF-32, a cut file and mixed encodings are refused', () => {
-    const utf16 = Buffer.from('\ufeffport 1\r\n', 'utf16le');
-    const decode = (bytes: Buffer) => () => decodeSavedText(bytes, 'f');
-    expect(decode(Buffer.from('\xff\xfe\0\0a\0\0\0', 'latin1'))).toThrow('f, line 1: not text');
-    expect(decode(utf16.subarray(0, 7))).toThrow('f, line 1: not text');
-    expect(decode(Buffer.concat([utf16, Buffer.from('timeout 5\n')]))).toThrow('f, line 2: not');
+  const utf16 = Buffer.from('\ufeffport 1\r\n', 'utf16le');
+
+  test.each([
+    ['UTF-32', 1, Buffer.from('\xff\xfe\0\0a\0\0\0', 'latin1')],
+    ['UTF-16 without a mark', 1, Buffer.from('# a comment\nport 1', 'utf16le')],
+    ['half a character', 1, utf16.subarray(0, 7)],
+    ['UTF-16 after UTF-8', 2, Buffer.concat([Buffer.from('timeout 5\n'), utf16])],
+    ['a value in Latin-1', 2, Buffer.from('port 1\nrequirepass päss', 'latin1')],
+  ])('%s is refused in line %i', (_, line, bytes) => {
+    expect(() => readSavedLines(bytes, 'f')).toThrow(
+      `f, line ${line}: not text in UTF-8, or in UTF-16 with a byte order mark`,
+    );
+  });
+
+  test('a comment in Latin-1 is skipped, and no rewrite destroys it', () => {
+    const bytes = Buffer.from('# für Jörg\nport 1\n', 'latin1');
+    expect(settingsOf(bytes).config.number('port')).toBe(1);
+    const file = write('latin.conf', bytes);
+    expect(() => rewriteConfigFile(file, new Map([['port', '2']]))).toThrow('line 1: not text');
+    expect(readFileSync(file)).toEqual(bytes);
+    const password = Buffer.from('#päss', 'latin1');
+    expect(() => readPasswordFile('p', () => password)).toThrow('p, line 1: not text');
+  });
+
+  test('files that were joined with their marks give all users', () => {
+    const file = write('acl', '\ufeffuser a on nopass\r\n\ufeffuser b on nopass\r\n');
+    const users = createUsers(new Config(new Map([['aclfile', file]])));
+    expect([...users.all.keys()]).toEqual(['default', 'a', 'b']);
+  });
+
+  test('ACL SAVE writes no file that the next start would refuse', () => {
+    const path = write('acl', 'user a on');
+    const { file } = createUsers(new Config(new Map([['aclfile', path]])));
+    expect(() => file?.write('user a on ~\xff*\n')).toThrow("isn't UTF-8");
+    expect(readFileSync(path, 'utf8')).toBe('user a on');
+    file?.write('user a on ~\xc3\xa4*\n');
+    expect(file?.read()).toBe('user a on ~\xc3\xa4*\n');
   });
 });
 
@@ -134,7 +157,7 @@ describe('a secret file', () => {
 
   test('is refused if it has raw bytes', () => {
     const random = Buffer.from(`\x9c\xff${secret}\xe4`, 'latin1');
-    expect(() => secretsOf(random)).toThrow('s, line 1: the value is not UTF-8');
+    expect(() => secretsOf(random)).toThrow('s, line 1: not text in UTF-8');
   });
 
   test('has the same secret in UTF-16', () => {
@@ -209,7 +232,7 @@ describe('a configuration file', () => {
     config.set([['timeout', '4'] as const, ['requirepass', 'new'] as const]);
     expect(config.rewrite()).toBeUndefined();
     expect([read().number('timeout'), read().text('requirepass')]).toEqual([4, 'new']);
-    expect(readFileSync(file, 'utf16le')).toMatch(/^\ufeffinclude .*\r\nmaxclients 3\r\n/);
+    expect(readFileSync(file, 'utf8')).toMatch(/^include .*\nmaxclients 3\n/);
   });
 
   test.each([

@@ -179,11 +179,14 @@ export function commandsLoadLittle(files: readonly SourceFile[]): Rule {
   };
 }
 
-/** Pure folders import no packages and no Node.js modules (DESIGN.md). */
+/** These only compute a result from their input. */
+const purePackages = new Set(['@exodus/bytes/encoding-lite.js', 'hash-wasm']);
+
+/** Pure folders import no other packages and no Node.js modules (DESIGN.md). */
 export const pureFoldersImportNothingImpure: Rule = (file) => {
   if (!isPure(file)) return [];
   return importsOf(file)
-    .filter(({ specifier }) => !specifier.startsWith('.'))
+    .filter(({ specifier }) => !specifier.startsWith('.') && !purePackages.has(specifier))
     .map(({ node, specifier }) => findingAt(file, node, `a pure folder imports ${specifier}`));
 };
 
@@ -207,7 +210,8 @@ const localeMethods = new Set(['localeCompare', 'toLocaleString', 'toLocaleLower
 
 /** Pure folders don't use clocks, randomness, processes, promises or locales (DESIGN.md). */
 export const pureFoldersUseNothingImpure: Rule = (file) => {
-  if (!isPure(file)) return [];
+  // That file awaits its WebAssembly while it loads, which is before any command runs.
+  if (!isPure(file) || file.path === 'src/base/xxh3.ts') return [];
   const findings: Finding[] = [];
   walk(file.tree, (node, parent) => {
     const detail = impurityOf(node, parent);

@@ -6,7 +6,7 @@ import {
 } from 'node:crypto';
 import fs from 'node:fs';
 import { isIP } from 'node:net';
-import { join } from 'node:path';
+import { basename, join } from 'node:path';
 import { messageOf } from '../../base/errors.ts';
 import { certificatesIn, parseTlsFiles, type TlsFiles } from '../../config/pem-files.ts';
 import { type Draft, refusal } from './draft.ts';
@@ -25,7 +25,7 @@ export function createAuthority(draft: Draft): void {
       'basicConstraints=critical,CA:TRUE',
       'keyUsage=critical,keyCertSign,cRLSign',
     ];
-    const signer = ['-signkey', draft.pathOf('ca.key')];
+    const signer = ['-signkey', keyForOpenssl(draft, 'ca.key')];
     return sign(draft, { name: 'Fencepost CA', key: 'ca.key', days: 3650, extensions, signer });
   });
   draft.create('fencepost/ca.crt', () => draft.read('ca.crt'));
@@ -72,7 +72,7 @@ function issue(draft: Draft, names: readonly string[]): void {
     'extendedKeyUsage=serverAuth,clientAuth',
     `subjectAltName=${names.map((name) => `${isIP(name) ? 'IP' : 'DNS'}:${name}`).join(',')}`,
   ];
-  const signer = ['-CA', 'signer.crt', '-CAkey', draft.pathOf('ca.key')];
+  const signer = ['-CA', 'signer.crt', '-CAkey', keyForOpenssl(draft, 'ca.key')];
   const request = { name: 'fencepost', key: keyFile, days: 365, extensions, signer };
   draft.write(certificateFile, sign(draft, request));
 }
@@ -102,10 +102,17 @@ function sign(draft: Draft, { name, key, days, extensions, signer }: Request): s
   fs.writeFileSync(join(draft.scratch, 'openssl.cnf'), lines.join('\n'));
   const openssl = (words: string, more: readonly string[]) =>
     runTool('openssl', [...words.split(' '), ...more], draft.scratch);
-  openssl('req -new -config openssl.cnf -out request.csr', ['-key', draft.pathOf(key)]);
+  openssl('req -new -config openssl.cnf -out request.csr', ['-key', keyForOpenssl(draft, key)]);
   const fields = ['-days', String(days), '-set_serial', `0x${randomBytes(16).toString('hex')}`];
   const command = 'x509 -req -sha256 -in request.csr -extfile openssl.cnf -extensions added';
   return openssl(command, [...fields, ...signer]);
+}
+
+/** Returns the path of a temporary copy in plain PEM, however the operator has saved the key. */
+function keyForOpenssl(draft: Draft, name: string): string {
+  const path = join(draft.scratch, `plain-${basename(name)}`);
+  fs.writeFileSync(path, readPem(draft, { key: name }).key ?? '', { mode: 0o600 });
+  return path;
 }
 
 /** A handshake with an RSA key would cost the server several times as much. */
@@ -122,7 +129,7 @@ function namesIn(certificate: X509Certificate | undefined): readonly string[] {
   });
 }
 
-function readPem(draft: Draft, { cert, key, ca }: TlsFiles<string>): TlsFiles<string> {
+export function readPem(draft: Draft, { cert, key, ca }: TlsFiles<string>): TlsFiles<string> {
   const fileOf = (path?: string) => (path ? { path, content: draft.read(path) } : undefined);
   try {
     return parseTlsFiles({ cert: fileOf(cert), key: fileOf(key), ca: fileOf(ca) });

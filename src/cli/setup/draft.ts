@@ -1,7 +1,7 @@
 import fs from 'node:fs';
 import { dirname, join } from 'node:path';
 import { FencepostError, messageOf } from '../../base/errors.ts';
-import { decodeSavedText, encodeSavedText } from '../../base/saved-text.ts';
+import { readTextToEdit } from '../../base/saved-text.ts';
 import { systemCode } from '../../store/platform.ts';
 import { replaceFile } from '../../store/replace-file.ts';
 
@@ -46,12 +46,11 @@ export class Draft {
     if (!this.has(name)) this.write(name, content());
   }
 
-  /** Changes a text file, and keeps its encoding and line ends. */
+  /** Changes a text file, and saves it as UTF-8 with line feeds, which git and shells need. */
   edit(name: string, change: (text: string) => string): void {
-    const saved = decodeSavedText(this.read(name), name);
-    const before = saved.lines.join('\n');
-    const after = change(before);
-    if (after !== before) this.write(name, encodeSavedText({ ...saved, lines: after.split('\n') }));
+    const before = this.read(name);
+    const after = Buffer.from(change(readTextToEdit(before, name)));
+    if (!after.equals(before)) this.write(name, after);
   }
 
   /** Removes a subfolder's present content. Files that the draft writes there are still saved. */

@@ -30,9 +30,7 @@ export function hasHistory(draft: Draft): boolean {
 export function readHistory(draft: Draft): History {
   if (!hasHistory(draft)) return { users: [], peers: [], adminPasswords: [] };
   try {
-    return schema.parse(
-      JSON.parse(decodeSavedText(draft.read(historyFile), historyFile).lines.join('')),
-    );
+    return schema.parse(JSON.parse(decodeSavedText(draft.read(historyFile))));
   } catch {
     throw refusal(`${historyFile} is damaged or unreadable; put it back, or delete it`);
   }

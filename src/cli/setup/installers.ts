@@ -1,13 +1,14 @@
 import fs from 'node:fs';
 import { isIPv6 } from 'node:net';
 import { join } from 'node:path';
+import { joinAddress } from '../../base/address.ts';
+import { quoteForShell } from '../../base/shell-quoting.ts';
 import { fencepostVersion } from '../../telemetry/version.ts';
 import { nameInInstaller, packageFolder } from './archives.ts';
 import { type Draft, refusal } from './draft.ts';
 import { readHistory } from './history.ts';
-import { type Member, withPort } from './members.ts';
+import type { Member } from './members.ts';
 import { addRevision } from './revisions.ts';
-import { shellWord } from './settings.ts';
 
 /* The folders `node-1`, `node-2` and so on. Each run replaces them, and continues their `seen`. */
 
@@ -33,19 +34,19 @@ export function writeInstallers(draft: Draft, installation: Installation): void 
   const check = fs.readFileSync(join(packageFolder, 'dist/cli/setup/machine-check.js'));
   const programs = new Map(archives.map((name) => [name, draft.read(name)]));
   const { revisions, seen } = addRevision(draft, { files, archives: programs, previous });
-  const httpOf = ({ host }: Member) => withPort(host, httpPort);
+  const httpOf = ({ host }: Member) => joinAddress(host, httpPort);
   for (const member of members) {
     const folder = folderOf(member);
     const others = members.filter((other) => other !== member).map(httpOf);
     const lines = [
       `id=${member.id}`,
-      `address=${shellWord(member.host)}`,
-      `http=${shellWord(httpOf(member))}`,
-      `others=${shellWord(others.join(' '))}`,
+      `address=${quoteForShell(member.host)}`,
+      `http=${quoteForShell(httpOf(member))}`,
+      `others=${quoteForShell(others.join(' '))}`,
       `has_cluster=${readHistory(draft).hasCluster === true}`,
       `version=${fencepostVersion}`,
-      `archives=${shellWord(archives.map(nameInInstaller).join(' '))}`,
-      `files=${shellWord([...files.keys()].join(' '))}`,
+      `archives=${quoteForShell(archives.map(nameInInstaller).join(' '))}`,
+      `files=${quoteForShell([...files.keys()].join(' '))}`,
     ];
     draft.write(`${folder}/node.env`, `${lines.join('\n')}\n`);
     for (const [name, content] of files) draft.write(`${folder}/${name}`, content);
@@ -67,7 +68,7 @@ export function installCommands(members: readonly Member[]): readonly string[] {
   return members.map((member) => {
     const { host } = member;
     const folder = folderOf(member);
-    const home = shellWord(isIPv6(host) ? `[${host}]:` : `${host}:`);
+    const home = quoteForShell(isIPv6(host) ? `[${host}]:` : `${host}:`);
     return `scp -rp ${folder} ${home} && ssh -t ${host} sudo sh ${folder}/install.sh`;
   });
 }

@@ -197,9 +197,9 @@ function variable(name: string): string {
   return parts.findLast((_, at) => at % 2 === 0 && parts[at - 1] === name) ?? '';
 }
 
-/** Leaves out comments and control characters, and thereby also reads ASCII in UTF-16. */
+/** Leaves out comments and empty lines. */
 function linesOf(content: string): readonly string[] {
-  const lines = content.split(/[\r\n]/).map((line) => line.replace(/(?!\t)[\p{Cc}\ufffd]/gu, ''));
+  const lines = content.split(/[\r\n]/);
   return lines.map((line) => line.trim()).filter((line) => /^[^#]/.test(line));
 }
 

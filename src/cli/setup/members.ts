@@ -1,5 +1,5 @@
 import { isIPv4, isIPv6 } from 'node:net';
-import { isLoopback, splitAddress } from '../../base/address.ts';
+import { isLoopback, joinAddress, splitAddress, withoutBrackets } from '../../base/address.ts';
 import { parsePeers } from '../../config/config.ts';
 import { refusal } from './draft.ts';
 
@@ -73,16 +73,12 @@ export function chooseMembers(
 
 /** Returns an IP address or host name in its usual spelling, which is safe in a shell. */
 export function parseHost(text: string): string {
-  const bare = text.replace(/^\[(.*)\]$/, '$1');
+  const bare = withoutBrackets(text);
   const isSix = isIPv6(bare) && !bare.includes('%');
   const host = isSix ? new URL(`http://[${bare}]`).hostname.slice(1, -1) : text.toLowerCase();
   if (host === '::' || host === '0.0.0.0') throw refusal(`${host} isn't one machine's address`);
   if (isSix || isIPv4(host) || isHostName(host)) return host;
   throw refusal(`'${text}' isn't an IP address or a host name, such as 10.0.0.1 or a.example`);
-}
-
-export function withPort(host: string, port: number): string {
-  return isIPv6(host) ? `[${host}]:${port}` : `${host}:${port}`;
 }
 
 function refuseRepeats(names: readonly string[]): void {
@@ -101,7 +97,7 @@ function memberAt(id: number, host: string, known: readonly Member[]): Member {
   if (before?.host === host) return before;
   const model = before ?? known[0];
   const port = model === undefined ? defaultPeerPort : splitAddress(model.peerAddress).port;
-  return { id, host, peerAddress: withPort(host, port) };
+  return { id, host, peerAddress: joinAddress(host, port) };
 }
 
 function isHostName(host: string): boolean {

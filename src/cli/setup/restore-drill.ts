@@ -1,12 +1,14 @@
 import { once } from 'node:events';
 import http from 'node:http';
 import https from 'node:https';
+import { joinAddress } from '../../base/address.ts';
 import { messageOf } from '../../base/errors.ts';
 import { type ClusterStatus, clusterStatusOf } from '../../inspection/cluster-status.ts';
 import { writeError } from '../exit-codes.ts';
+import { readPem } from './certificates.ts';
 import { type Draft, refusal } from './draft.ts';
 import { readHistory } from './history.ts';
-import { type Member, membersOf, withPort } from './members.ts';
+import { type Member, membersOf } from './members.ts';
 import { readNodeSettings } from './settings.ts';
 import { surveyMs, withNode } from './survey.ts';
 import { readTarget } from './target.ts';
@@ -124,10 +126,10 @@ const readyMs = 3_000;
 /** Needs no login. The certificate shows that the address hasn't passed to another program. */
 async function isReady(draft: Draft, host: string): Promise<boolean> {
   const { config } = readNodeSettings(draft);
-  const place = `${withPort(host, config.number('http-port'))}/readyz`;
+  const place = `${joinAddress(host, config.number('http-port'))}/readyz`;
   const options = { agent: false, signal: AbortSignal.timeout(readyMs) };
   const request = config.number('tls-port')
-    ? https.get(`https://${place}`, { ...options, ca: draft.read('ca.crt') })
+    ? https.get(`https://${place}`, { ...options, ca: readPem(draft, { ca: 'ca.crt' }).ca })
     : http.get(`http://${place}`, options);
   try {
     const [response]: http.IncomingMessage[] = await once(request, 'response');

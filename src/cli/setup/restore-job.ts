@@ -2,6 +2,7 @@ import { randomUUID } from 'node:crypto';
 import fs from 'node:fs';
 import { resolve } from 'node:path';
 import { recoveryNotice } from '../../base/recovery-text.ts';
+import { quoteForShell } from '../../base/shell-quoting.ts';
 import { describeUsers } from '../../commands/users/users.ts';
 import type { Config } from '../../config/config.ts';
 import { type Backup, countKeys, readBackup } from '../../recovery/restore.ts';
@@ -21,7 +22,7 @@ import {
   planFile,
   replacesFile,
 } from './restore-checks.ts';
-import { findName, shellWord } from './settings.ts';
+import { findName } from './settings.ts';
 import type { SetupFlags } from './setup-command.ts';
 import { currentUsers, findUsers } from './users.ts';
 
@@ -134,7 +135,7 @@ export async function writeRestoreJob(
     draft.write(`${folder}/restore-node.sh`, readScript('restore-node.sh'));
     if (member !== members[0]) continue;
     draft.write(`${folder}/restore.backup`, backup);
-    const aclfile = shellWord(findName(config.text('aclfile')) ?? config.text('aclfile'));
+    const aclfile = quoteForShell(findName(config.text('aclfile')) ?? config.text('aclfile'));
     draft.edit(
       `${folder}/node.env`,
       (text) =>
@@ -152,7 +153,9 @@ export async function writeRestoreJob(
   addReplaced(draft, predecessors);
   const program = resolve(packageFolder, 'bin/fencepost.js');
   const variables = { nodes, job: randomUUID(), runtime: process.execPath, program };
-  const lines = Object.entries(variables).map(([name, value]) => `${name}=${shellWord(value)}\n`);
+  const lines = Object.entries(variables).map(
+    ([name, value]) => `${name}=${quoteForShell(value)}\n`,
+  );
   draft.write(`${jobFolder}/plan.env`, lines.join(''));
   draft.write(`${jobFolder}/restore.sh`, readScript('restore.sh'));
 }

@@ -1,5 +1,5 @@
 import { createHash } from 'node:crypto';
-import { decodeSavedText } from '../../base/saved-text.ts';
+import { readSavedLines } from '../../base/saved-text.ts';
 import type { Draft } from './draft.ts';
 
 /*
@@ -86,5 +86,5 @@ function isInGit(name: string): boolean {
 }
 
 function textOf(draft: Draft, name: string): string {
-  return draft.has(name) ? decodeSavedText(draft.read(name), name).lines.join('\n') : '';
+  return draft.has(name) ? readSavedLines(draft.read(name), name).join('\n') : '';
 }

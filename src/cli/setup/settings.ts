@@ -1,12 +1,12 @@
 import fs from 'node:fs';
-import { encodeText } from '../../base/lossless-text.ts';
-import { decodeSavedText } from '../../base/saved-text.ts';
+import { joinAddress } from '../../base/address.ts';
+import { quoteForShell } from '../../base/shell-quoting.ts';
 import { Config, readSettings } from '../../config/config.ts';
 import { rewriteConfig } from '../../config/config-file.ts';
 import { readSecretFile } from '../../config/secret-files.ts';
 import { writeError } from '../exit-codes.ts';
 import { type Draft, refusal } from './draft.ts';
-import { type Member, peersOf, withPort } from './members.ts';
+import { type Member, peersOf } from './members.ts';
 import { shortHash } from './revisions.ts';
 
 /*
@@ -79,21 +79,15 @@ export function writeClientSettings(
   members: readonly Member[],
   config: Config,
 ): void {
-  const addresses = (port: number) => members.map(({ host }) => withPort(host, port));
+  const addresses = (port: number) => members.map(({ host }) => joinAddress(host, port));
   const nodes = addresses(config.number('tls-port') || config.number('port')).join(',');
   draft.create('cluster.env', () => firstVariables);
   const variable = /^([ \t]*(?:export\s+)?FENCEPOST_NODES=)("[^"]*"|'[^']*'|[^\s;]*)/m;
-  replaceList(draft, 'cluster.env', variable, shellWord(nodes));
-  // A shell would take a byte order mark or a carriage return for part of a word.
-  const { lines } = decodeSavedText(draft.read('cluster.env'), 'cluster.env');
-  draft.write('cluster.env', encodeText(withFolder(draft, lines.join('\n'))));
+  replaceList(draft, 'cluster.env', variable, quoteForShell(nodes));
+  draft.edit('cluster.env', (text) => withFolder(draft, text));
   const targets = addresses(config.number('http-port')).map((address) => `'${address}'`);
   draft.create('prometheus-job.yml', () => firstJob);
   replaceList(draft, 'prometheus-job.yml', /^([ -]*targets: *)\[.*?\]/m, `[${targets.join(', ')}]`);
-}
-
-export function shellWord(text: string): string {
-  return /^[\w.,:/-]+$/.test(text) ? text : `'${text.replaceAll("'", "'\\''")}'`;
 }
 
 /**
@@ -103,7 +97,7 @@ export function shellWord(text: string): string {
  */
 function withFolder(draft: Draft, text: string): string {
   const isElsewhere = `[ ! -e ca.crt ] || ! grep -qs ${shortHash(draft.folder)} cluster.env`;
-  const header = `export fencepost_folder=${shellWord(draft.folder)}
+  const header = `export fencepost_folder=${quoteForShell(draft.folder)}
 ${isElsewhere} || export fencepost_folder="$PWD" # if moved
 `;
   // 0.7.0 wrote absolute paths. One that the operator has pointed elsewhere stays.

@@ -1,3 +1,4 @@
+import { decodeSavedText } from '../../base/saved-text.ts';
 import { lostMajorityAdvice } from '../exit-codes.ts';
 import { chooseArchives } from './archives.ts';
 import { createAuthority, updateCertificate } from './certificates.ts';
@@ -75,7 +76,9 @@ async function update(
   refuseIgnoredSettings(values);
   await tryCertificates(draft, config, members);
   const job = await findRestoreJob(draft, flags, config);
-  const files = new Map([...names].map((name) => [name, draft.read(name)]));
+  // The installers compare these files with a machine's, and read only UTF-8.
+  const asUtf8 = (name: string): Buffer => Buffer.from(decodeSavedText(draft.read(name)));
+  const files = new Map([...names].map((name) => [name, asUtf8(name)]));
   const users = findUsers(draft, config);
   if (users !== undefined && files.has(usersFile)) files.set(usersFile, hashedFileOf(users));
   // In a folder of 0.6.0, only the installers show the previous users.
@@ -88,7 +91,7 @@ async function update(
   const former = formerMembers(readHistory(draft), members);
   removeRestoreJob(draft);
   writeClientSettings(draft, members, config);
-  writeGitFiles(draft);
+  writeGitFiles(draft, isNew);
   const archives = chooseArchives(draft);
   writeInstallers(draft, { members, files, archives, httpPort: config.number('http-port') });
   const report = [
@@ -106,9 +109,10 @@ async function update(
   return [...report, ...job.report, restoreSteps(lostHosts)].join('\n');
 }
 
-function writeGitFiles(draft: Draft): void {
+function writeGitFiles(draft: Draft, isNew: boolean): void {
   draft.create('.gitignore', () => ignoredFiles);
-  addLines(draft, '.gitignore', ['/node_modules/']);
+  // A new cluster's folder may be a repository with a .gitignore of its own.
+  addLines(draft, '.gitignore', [...(isNew ? ignoredFiles.split('\n') : []), '/node_modules/']);
   // With core.autocrlf, git would break cluster.env, and a changed file would restart the nodes.
   addLines(draft, '.gitattributes', ['/cluster.env text eol=lf', '/fencepost/* text=auto eol=lf']);
 }

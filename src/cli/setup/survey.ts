@@ -1,10 +1,11 @@
+import { joinAddress } from '../../base/address.ts';
 import { messageOf } from '../../base/errors.ts';
 import { Connection } from '../../client/connection/connection.ts';
 import { ClusterDownError, ReplyError } from '../../client/errors.ts';
 import { type ClusterStatus, clusterStatusOf, readPairs } from '../../inspection/cluster-status.ts';
 import { closeAfter } from '../choose-node.ts';
 import { loginCommands } from '../send-command.ts';
-import { type Member, withPort } from './members.ts';
+import type { Member } from './members.ts';
 import type { Target } from './target.ts';
 
 /*
@@ -62,7 +63,7 @@ export async function withNode<Result>(
   let rejection = '';
   for (const login of logins) {
     // A node that may not know a password yet closes the connection.
-    const connection = new Connection(withPort(member.host, port), { tls: login.tls }, tuning);
+    const connection = new Connection(joinAddress(member.host, port), { tls: login.tls }, tuning);
     const timer = closeAfter(connection, timeoutMs);
     try {
       await connection.open();

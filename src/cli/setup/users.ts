@@ -1,12 +1,13 @@
 import { randomBytes } from 'node:crypto';
 import { byteStringOfText, bytesOf } from '../../base/byte-string.ts';
 import { decodeText } from '../../base/lossless-text.ts';
+import { decodeSavedText } from '../../base/saved-text.ts';
 import type { Login } from '../../client/connection/connection.ts';
 import { quoted } from '../../client/errors.ts';
 import { createCommandTable } from '../../commands/command.ts';
 import { describeUsers, type Users } from '../../commands/users/users.ts';
 import { Config } from '../../config/config.ts';
-import { readPasswordFile } from '../../config/secret-files.ts';
+import { findOddity, readPasswordFile } from '../../config/secret-files.ts';
 import { allCommands } from '../../policies/hooks.ts';
 import { createUsers } from '../../server/users.ts';
 import { type Draft, refusal } from './draft.ts';
@@ -48,7 +49,7 @@ export function checkPrefix(draft: Draft, prefix: string): void {
   if (!/^[\p{L}\p{N}_.:/@=-]+$/u.test(prefix)) {
     throw refusal('--prefix takes letters, digits and _.:/@=-, as in "--prefix app:"');
   }
-  if (draft.has(usersFile) && !draft.read(usersFile).includes(` ~${prefix}*`)) {
+  if (draft.has(usersFile) && !decodeSavedText(draft.read(usersFile)).includes(` ~${prefix}*`)) {
     throw refusal(`--prefix only applies to a new cluster; edit the user app in ${usersFile}`);
   }
 }
@@ -117,8 +118,11 @@ export function hashedFileOf(users: Users): Buffer {
 function checkPasswordFiles(draft: Draft, users: Users): void {
   for (const name of new Set(['admin', ...users.first.keys()])) {
     if (!draft.has(`${name}.password`) || users.find(name)?.user.isOn === false) continue;
-    if (users.logIn(name, byteStringOfText(passwordOf(draft, name))) !== undefined) continue;
-    const problem = `${usersFile} lacks the password in ${name}.password`;
+    const password = passwordOf(draft, name);
+    if (users.logIn(name, byteStringOfText(password)) !== undefined) continue;
+    const oddity = findOddity(password);
+    const cause = oddity === undefined ? '' : `, which includes ${oddity}`;
+    const problem = `${usersFile} lacks the password in ${name}.password${cause}`;
     throw refusal(`${problem}; put the same password into both files`);
   }
 }

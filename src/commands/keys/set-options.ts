@@ -59,7 +59,7 @@ const INVALID_DIGEST = error(`ERR must be exactly ${digestLength} hexadecimal ch
 /** Returns the digest of a value as 16 hexadecimal digits (DIGEST). */
 export function digestOf(value: ByteString, meter: Meter): ByteString {
   meter.step(Math.ceil(value.length / digestBytesPerStep));
-  return xxh3(bytesOf(value)).toString(16).padStart(digestLength, '0');
+  return xxh3(bytesOf(value));
 }
 
 const digestBytesPerStep = 64;

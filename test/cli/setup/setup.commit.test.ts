@@ -90,7 +90,7 @@ test('a new address changes only the lists and the certificate, and keeps edits'
   expect(report).toContain('node 2: 10.0.0.9 (was 10.0.0.2)');
   expect(printedCommands(report)).toMatch(/^.* apply --addresses &&\nscp -rp node-2 10.0.0.9:/);
   expect(await setUp(folder, [], {})).toContain(report.slice(report.indexOf('Install')));
-  before.set('cluster.env', before.get('cluster.env')?.replaceAll('\r', '') ?? '');
+  for (const name of edited) before.set(name, before.get(name)?.replaceAll('\r', '') ?? '');
   for (const [name, text] of contents()) {
     if (/node.crt$|^node-|^history|^revisions/.test(name)) continue;
     expect(text, name).toBe(before.get(name)?.replace('10.0.0.2', '10.0.0.9'));
@@ -124,7 +124,7 @@ test.for([
   ['fencepost/users.acl', 'user app on password', 'Syntax error'],
   ['fencepost/users.acl', '', 'without a password'],
   ['fencepost/users.acl', undefined, 'is missing'],
-  ['fencepost/node.crt', '', 'no certificate'],
+  ['fencepost/node.crt', '', 'is empty'],
   ['app.password', 'another', 'lacks the password in app.password'],
   ['history.json', '{}', 'is damaged'],
   ['ca.key', undefined, 'needs ca.key'],
