@@ -18,6 +18,7 @@ afterAll(async () => {
 async function tokensOf(dataFolder: string, keys: readonly string[]): Promise<PlainReply[]> {
   const server = await startServer({ dataFolder, args: ['--tokens-above', '0'] });
   const client = await Connection.open(server.port);
+  await client.send('FENCEPOST', 'END-RECOVERY');
   const tokens = await client.sendAll(keys.map((key) => ['KLOCK', key, 'owner', '86400000']));
   client.close();
   await server.stop();

@@ -153,6 +153,7 @@ describe('a backup of a running server', () => {
       for (const resource of ['resource', 'unknown']) {
         expect(await client.send('KFENCE', resource, `${tokens[0] ?? 1_000}`)).toBe(0);
       }
+      expect(await client.send('FENCEPOST', 'END-RECOVERY')).toBe(1);
       const script = "return tostring(redis.call('KLOCK', KEYS[1], 'me', 9000))";
       const token = String(await client.send('EVAL', script, '1', 'new'));
       expect(token).toBe(`${await client.send('KEXTEND', 'new', 'me', '9000')}`);
@@ -164,6 +165,7 @@ describe('a backup of a running server', () => {
     await servers.pop()?.end('SIGTERM');
     await run('repair', '--data', join(folder, 'second'), '--restored');
     const repaired = await start([], join(folder, 'second'));
+    expect(await repaired.send('FENCEPOST', 'END-RECOVERY')).toBe(1);
     expect(await repaired.send('KLOCK', 'later', 'me', '9000')).toBeGreaterThan(second + 1_000);
   });
 
@@ -283,7 +285,7 @@ test('a cluster that lost its majority continues from the data folder of one nod
     await restored.start(1);
     // New nodes need these entries in addition to the restored data.
     for (let owner = 0; owner < 2 * limits.appliedEntryCountMax; owner += 1) {
-      await restored.ask(1, 'KLOCK', `early:${owner}`, 'worker', '600000');
+      await restored.ask(1, 'SET', `early:${owner}`, 'worker', 'PX', '600000');
     }
     await Promise.all([
       ...[2, 3].map((id) => restored.start(id)),
@@ -301,7 +303,7 @@ test('a cluster that lost its majority continues from the data folder of one nod
     });
     await restored.end(1, 'SIGKILL');
     await eventually('the others still know the lock', 10_000, async () => {
-      const renewed = await restored.ask(3, 'KLOCK', 'held', 'worker', '600000');
+      const renewed = await restored.ask(3, 'KEXTEND', 'held', 'worker', '600000');
       return Number(renewed) > token ? true : undefined;
     });
     expect(await restored.ask(3, 'KLOCK', 'held', 'other', '1000')).toBeNull();

@@ -53,6 +53,7 @@ test('tokens stay on the clock through a copy, a restore and every loss of data'
   for (const happen of accidents) {
     expect(await happen()).toEqual(expect.not.objectContaining({ code: 64 }));
     const server = await start({ dataFolder });
+    await askOnce(server, ['FENCEPOST', 'END-RECOVERY'], 10_000);
     const before = clockToken();
     const token = await grant(server);
     expect(token).toBeGreaterThan(before);

@@ -78,6 +78,8 @@ test('folders that are copied to new disks start, one at a time or all at once',
     await putBack(group, ids, 'cp');
     await start(group, ids);
     for (const id of ids) expect(await lock(group, id, 'held', 'bob')).toBeNull();
+    // Only the copies of a majority begin a recovery period.
+    expect(await group.ask(1, 'FENCEPOST', 'END-RECOVERY')).toBe(ids.length === 1 ? 0 : 1);
   }
   expect(await lock(group, 1, 'next')).toBeGreaterThan(2 ** 40);
 });
