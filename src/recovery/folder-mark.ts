@@ -98,8 +98,8 @@ export class FolderMark {
     this.#content = undefined;
     await fs.promises.rm(this.#file);
     const what = "this file system stores no times of creation, so the node can't recognize";
-    const advice = 'use --tokens-above now; see docs/operate/backup.md';
-    const message = `${what} a copy of its data folder. To keep tokens from repeating, ${advice}`;
+    const advice = 'pass it to "fencepost restore"; see docs/operate/backup.md';
+    const message = `${what} a copy of its data folder. Instead of starting a copy, ${advice}`;
     this.#log(message, { dataFolder: this.#folder }, 'warn');
   }
 

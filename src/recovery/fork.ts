@@ -36,7 +36,7 @@ interface ForkOptions {
   readonly mark: Pick<FolderMark, 'origin' | 'markOriginal'>;
   /** Whether the node starts at new addresses, which looks the same for a copy. */
   readonly isMoving: boolean;
-  /** Whether the node runs with `--tokens-above now`. */
+  /** False if the node runs with `--tokens-above 0`. */
   readonly tokensFollowClock?: boolean | undefined;
   /** Only the simulator replaces the wall clock. */
   readonly wallMs?: () => number;

@@ -202,6 +202,6 @@ test.each([
   expect(await start(folder)).toEqual({
     leap: undefined,
     stored: 0,
-    logged: [expect.stringContaining("can't recognize a copy")],
+    logged: [expect.stringMatching(/can't recognize a copy.*"fencepost restore"/)],
   });
 });

@@ -26,7 +26,7 @@ export async function initCluster(
   options: CallOptions,
 ): Promise<number> {
   if (tokensAbove?.toLowerCase() === 'now') {
-    const advice = 'start every node with it, and run "cluster init" without it';
+    const advice = 'it is the default there, so run "cluster init" without it';
     throw new FencepostError('BAD_OPTION', `--tokens-above now is a setting of "serve": ${advice}`);
   }
   const request = [
