@@ -301,9 +301,11 @@ function parseListOptions(options: readonly ByteString[]): ListOptions | ErrorRe
     if (isAlone) {
       words.add(word);
     } else if (word === 'SORT') {
+      if (order !== undefined) return SYNTAX_ERROR;
       order = lockOrders.get(asciiUpper(value));
       if (order === undefined) return SYNTAX_ERROR;
     } else if (word === 'LIMIT') {
+      if (limit !== undefined) return SYNTAX_ERROR;
       limit = Number(parseInteger(value));
       if (!(limit >= 1)) return Number.isNaN(limit) ? NOT_AN_INTEGER : SYNTAX_ERROR;
     } else {

@@ -235,6 +235,7 @@ function parseOptions(args: readonly ByteString[], firstAt = 4): LockOptions | E
         options.isEphemeral = true;
         break;
       case 'WAIT': {
+        if (hasWait) return SYNTAX_ERROR;
         at += 1;
         const waitMs = parseWait(args[at]);
         if (typeof waitMs !== 'number') return waitMs;
@@ -253,7 +254,7 @@ function parseOptions(args: readonly ByteString[], firstAt = 4): LockOptions | E
         const limit = parseInteger(args[at] ?? '');
         if (limit === undefined) return at < args.length ? NOT_AN_INTEGER : SYNTAX_ERROR;
         if (limit < 1 || limit > limits.holderCountMax) return INVALID_LIMIT;
-        if (options.mode === 'shared') return SYNTAX_ERROR;
+        if (options.mode === 'shared' || options.mode === 'limit') return SYNTAX_ERROR;
         options.mode = 'limit';
         options.limit = Number(limit);
         break;

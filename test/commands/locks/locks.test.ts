@@ -90,6 +90,8 @@ describe('KLOCK', () => {
     ['WAIT', 'syntax error'],
     ['WAIT 1 2', 'syntax error'],
     ['LIMIT 0', 'the limit must be between 1 and 10000'],
+    ['WAIT 1 WAIT 2', 'syntax error'],
+    ['LIMIT 2 LIMIT 3', 'syntax error'],
     ['LIMIT 2 SHARED', 'syntax error'],
     ['FOO 1', 'syntax error'],
     ['1', 'syntax error'],
