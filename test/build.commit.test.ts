@@ -32,7 +32,9 @@ test.each([
 });
 
 test("the installers' check is a single file", () => {
-  expect(new Set(loadedBy('cli/setup/machine-check.js').split('\n')).size).toBe(1);
+  const imports = read('dist/cli/setup/machine-check.js').match(/^import .*/gm) ?? [];
+  expect(imports).not.toEqual([]);
+  expect(imports.filter((line) => !line.includes('"node:'))).toEqual([]);
 });
 
 test("the package has no root export, so a program for the first client can't start", () => {

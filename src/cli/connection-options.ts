@@ -81,9 +81,15 @@ export function withConnectionOptions(
       'how long to wait for a reply, in ms unless you add a unit',
     ).default(timeout),
   ];
-  for (const each of options) command.addOption(each.helpGroup(connectionHeading));
+  const hasDatabase = ![command, command.parent].some((it) => coverAll.has(it?.name() ?? ''));
+  for (const each of options) {
+    if (hasDatabase || each.long !== '--db') command.addOption(each.helpGroup(connectionHeading));
+  }
   return command.configureHelp({ groupItems: groupWithConnectionLast });
 }
+
+/** These commands cover all databases, so `--db` would have no effect. */
+const coverAll: ReadonlySet<string> = new Set(['backup', 'check', 'cluster', 'doctor']);
 
 const connectionHeading = 'Connection options:';
 
@@ -103,7 +109,7 @@ export function withClientOptions(command: Command): Command {
 }
 
 /** The options that choose a server and log in to it. */
-const serverFlags = /^--(node|url|host|port|user|requirepass-file|tls|cacert|cert|key)$/;
+export const serverFlags = /^--(node|url|host|port|user|requirepass-file|tls|cacert|cert|key)$/;
 
 /**
  * Returns the options for the server that the user has typed, as a suffix for a suggested command,

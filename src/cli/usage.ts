@@ -9,6 +9,7 @@ import {
   redisFlags,
   splitArguments,
 } from './command-words.ts';
+import { serverFlags } from './connection-options.ts';
 import { refuseLostValues } from './option-values.ts';
 import { asksForHelp } from './redis-options.ts';
 
@@ -154,6 +155,7 @@ function findOptionProblem(
   // Commander would take the end of `-nh HOST` for the help.
   if (unknown.includes('-h')) return "write option '-h' as a word of its own";
   if (unknown[0] !== undefined) return explainOwners(program, command, unknown[0]);
+  if (command.name() === 'backup' && !wantsHelp) return explainUnusedServer(own);
   const job = args[wordCountOf(own) + 1] ?? '';
   const isFirstWord = !own.some(({ isInJob }) => isInJob);
   if (command.name() === 'run' && isOption(job) && isFirstWord && !wantsHelp)
@@ -164,6 +166,15 @@ function findOptionProblem(
 const SEPARATE_JOB = "write -- before the command, and the options of 'run' before the --";
 
 const NOT_A_DATABASE = "option '-n' doesn't choose a database: write --db NUMBER after the command";
+
+/** `backup --check FILE --node HOST` would pass, without comparing the file with that server. */
+function explainUnusedServer(own: readonly Argument[]): string | undefined {
+  const flags = own.flatMap(({ flag }) => flag ?? []);
+  const mode = flags.find((flag) => ['--check', '--users', '--from-folder'].includes(flag));
+  const unused = flags.find((flag) => serverFlags.test(flag) || flag === '-a');
+  if (mode === undefined || unused === undefined) return undefined;
+  return `option '${mode}' reads only files, and connects to no server: remove '${unused}'`;
+}
 
 /** Returns whether the command can't run because of `-n 2`. In `lock -n 2`, 2 is the lock. */
 function meansDatabase(command: Command, args: readonly string[]): boolean {
