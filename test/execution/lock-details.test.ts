@@ -188,7 +188,14 @@ test('KLOCKS sorts by age, refusals, waiters and the time for which clients are 
   expect(sorted('SORT refusals')).toEqual(['often', 'queue', 'early']);
   expect(sorted('SORT blocked')).toEqual(['early', 'often', 'queue']);
   expect(sorted('SORT waiters')).toEqual(['queue']);
-  for (const options of ['SORT', 'SORT name', 'SORT age SORT blocked', 'LIMIT 1 LIMIT 2', 'LIMIT 0', 'LIMIT x']) {
+  for (const options of [
+    'SORT',
+    'SORT name',
+    'SORT age SORT blocked',
+    'LIMIT 1 LIMIT 2',
+    'LIMIT 0',
+    'LIMIT x',
+  ]) {
     const answer = operator.say(`KLOCKS 0 ${options}`);
     cluster.settle();
     expect(answer.reply.kind).toBe('error');

@@ -12,6 +12,7 @@ import { withDraft } from '../../../src/cli/setup/draft.ts';
 import { addToHistory } from '../../../src/cli/setup/history.ts';
 import { type Plan, planFile } from '../../../src/cli/setup/restore-checks.ts';
 import { setUp } from '../../../src/cli/setup/setup.ts';
+import type { RestoreCheck } from '../../../src/cli/setup/setup-command.ts';
 import { type NodeView, survey, withNode } from '../../../src/cli/setup/survey.ts';
 import type { Target } from '../../../src/cli/setup/target.ts';
 import type { Connection } from '../../../src/client/connection/connection.ts';
@@ -146,7 +147,7 @@ describe('cluster apply', () => {
 });
 
 describe('a restore', () => {
-  const check = (restoreCheck: 'lost' | 'data') => setUp(folder, [], { restoreCheck });
+  const check = (restoreCheck: RestoreCheck) => setUp(folder, [], { restoreCheck });
 
   function writeJob(changes: Partial<Plan>, state = identity): Promise<void> {
     const members = [{ id: 1, host: '127.0.0.1' }];
@@ -184,11 +185,12 @@ describe('a restore', () => {
   test.each([
     ['the backup is from another cluster', 'other', ''],
     ['node 1 is serving', cluster, 'ready\n'],
-  ])('asks at a terminal if %s, and only warns a script', async (warning, origin, state) => {
+  ])('asks at a terminal if %s, and a script needs --yes', async (warning, origin, state) => {
     nodes.kinds.fill('rejected');
     await writeJob({ backup: { cluster: origin, description: '' } }, identity + state);
-    type('', false);
-    await check('data');
+    type('replace\n', false);
+    await expect(check('data')).rejects.toThrow('run restore.sh with --yes');
+    expect(await check('data-with-yes')).toBe('');
     expect(output).toContain(`warning: ${warning}`);
     for (const answer of ['yes\n', '']) {
       type(answer);
