@@ -22,7 +22,7 @@ test.each([
   ['PUT', '/v1/locks/a', { owner: 'ann', ttl: 30 }, "use only .*'ttlMs'"],
   ['PUT', '/v1/locks/a?waitMs=5', lease, "use the body field 'waitMs', in milliseconds"],
   ['PUT', '/v1/locks/a?database=1', lease, "use only .*the query parameters 'db'"],
-  ['PATCH', '/v1/locks/a', { ...lease, token: 1 }, "use only .*the header 'if-match'"],
+  ['PATCH', '/v1/locks/a', { ...lease, ifMatch: 1 }, "use only .*the header 'if-match'"],
   ['PATCH', '/v1/locks/a', { ...lease, waitMs: 5 }, 'use only'],
   ['DELETE', '/v1/locks/a', { owner: 'ann' }, "use the query parameter 'owner'"],
   ['DELETE', '/v1/locks/a?owner=ann', { db: 1 }, "use the query parameter 'db'"],
@@ -82,3 +82,10 @@ test.each(['/v1/locks?sort=age&cursor=7', '/v1/locks?db=', '/v1/locks?db=1&db=2'
     expect((await http.ask('GET', path)).status).toBe(400);
   },
 );
+
+test('PATCH takes the response of PUT, and its token is a condition', async () => {
+  const granted = Object((await http.ask('PUT', '/v1/locks/d', { body: lease })).body);
+  const extend = async (token: number) =>
+    (await http.ask('PATCH', '/v1/locks/d', { body: { ...granted, ttlMs: 60_000, token } })).status;
+  expect([await extend(granted.token - 1), await extend(granted.token)]).toEqual([412, 200]);
+});
