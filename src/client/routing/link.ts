@@ -189,8 +189,7 @@ export class Link {
     this.#noteReply();
     this.lane.noteSuccess();
     if (copy.waitId === 0 || reply !== 'QUEUED') return this.#finish(copy, reply);
-    copy.isQueued = true;
-    copy.request.ignoredErrorMs = Number.POSITIVE_INFINITY;
+    copy.request.noteQueued(copy);
     this.#waits.set(copy.waitId, copy);
     this.#flushSoon();
     if (!copy.request.isSettled) this.lane.host.noteQueued(copy.request);
@@ -218,26 +217,21 @@ export class Link {
 
   #finish(copy: Copy, reply: unknown): void {
     copy.request.removeCopy(copy, reply === null ? 'refused' : 'answered');
-    const isUsable = reply !== null && copy.request.options.wait?.isStale(copy) !== true;
-    if (isUsable || !waitsElsewhere(copy)) this.lane.host.answer(copy, reply);
+    if (copy.request.heeds(copy, { reply })) this.lane.host.answer(copy, reply);
     else this.lane.host.reroute(copy.request);
   }
 
   #fail(copy: Copy, failure: unknown): void {
     const { request } = copy;
-    const { options, isSettled, copies, ignoredErrorMs } = request;
+    const { options, isSettled, copies } = request;
     // Suppose that a frozen node has a wait and its release, which another node answers. When the
     // first node resumes, it grants the wait, and drops the release as late. No retry follows that.
     const isUnreleased =
       options.isRelease && isTemporary(failure) && (isSettled || copies.length > 1);
     const outcome: Outcome = failure instanceof UncertainError || isUnreleased ? 'lost' : 'refused';
     request.removeCopy(copy, outcome);
-    // A temporary error doesn't end the request. A slow node always has a newer copy, so a
-    // permanent error is old only if its copy was sent before the first such error arrived.
-    const isOld = !isTemporary(failure) && copy.sentAtMs < ignoredErrorMs && waitsElsewhere(copy);
-    if (!isOld) return this.lane.noteError(request, failure, this);
-    request.ignoredErrorMs = Math.min(ignoredErrorMs, runtime.nowMs());
-    this.lane.host.reroute(request);
+    if (request.heeds(copy, { failure })) this.lane.noteError(request, failure, this);
+    else this.lane.host.reroute(request);
   }
 
   /**
@@ -329,14 +323,4 @@ export class Link {
     const requests = copies.map(({ request }) => request);
     this.lane.noteEnd({ failure, isNodesFault, wasOpening, requests });
   }
-}
-
-/**
- * An old copy's refusal or stale token doesn't end a request whose wait would then stay in the
- * queue. A newer copy counts even on a silent link. If the lease still lasts, it gets that too.
- */
-function waitsElsewhere({ request, sentAtMs }: Copy): boolean {
-  return request.copies.some(
-    (other) => other.waitId > 0 && (other.link.isWorking || other.sentAtMs > sentAtMs),
-  );
 }

@@ -1,6 +1,6 @@
 import type { Words } from '../command-keys.ts';
 import { runtime, type Timer } from '../runtime.ts';
-import { Failures } from './failures.ts';
+import { Failures, isTemporary } from './failures.ts';
 import type { Lane, LaneName } from './lane.ts';
 import type { Link } from './link.ts';
 import type { Place } from './order.ts';
@@ -92,6 +92,8 @@ export interface Copy {
   isQueued: boolean;
 }
 
+export type CopyResult = { readonly reply: unknown } | { readonly failure: unknown };
+
 /** The callbacks of `Nodes`, which all its requests share. */
 export interface RequestHost {
   readonly configured: readonly string[];
@@ -117,8 +119,6 @@ export class PendingRequest {
   /** The copies that have failed, and the end of its pause. */
   failureCount = 0;
   resumeMs = 0;
-  /** When it first ignored an old copy's error, since a node last queued its wait. */
-  ignoredErrorMs = Number.POSITIVE_INFINITY;
   /** The nodes that have used up its `patienceMs`, and the timer for that. */
   triedNodes: Set<Node> | undefined = undefined;
   patienceTimer: Timer | undefined = undefined;
@@ -127,6 +127,8 @@ export class PendingRequest {
   #reject: (failure: unknown) => void = ignore;
   #failures: Failures | undefined = undefined;
   #sentCount = 0;
+  /** When it first ignored an old copy's error, since a node last queued its wait. */
+  #ignoredErrorMs = Number.POSITIVE_INFINITY;
   #limitTimer: Timer | undefined = undefined;
 
   constructor(words: Words, args: Words, options: RequestOptions, host: RequestHost) {
@@ -177,6 +179,33 @@ export class PendingRequest {
   removeCopy(copy: Copy, outcome: Outcome): void {
     remove(this.copies, copy);
     this.options.trace?.removeCopy(copy, outcome);
+  }
+
+  noteQueued(copy: Copy): void {
+    copy.isQueued = true;
+    this.#ignoredErrorMs = Number.POSITIVE_INFINITY;
+  }
+
+  /**
+   * Decides whether the result of a copy counts, once that copy is removed. Suppose that a wait has
+   * moved to another link, and the old link then delivers a refusal. If that ended the request, the
+   * caller would ask again although its other copy is still in the queue.
+   */
+  heeds(copy: Copy, result: CopyResult): boolean {
+    // A newer copy counts even on a silent link, which may recover.
+    const waitsElsewhere = this.copies.some(
+      (other) => other.waitId > 0 && (other.link.isWorking || other.sentAtMs > copy.sentAtMs),
+    );
+    if (!waitsElsewhere) return true;
+    // If the lease of a stale token still lasts, the other copy gets it too.
+    if ('reply' in result) return result.reply !== null && !this.options.wait?.isStale(copy);
+    // A temporary error only makes the client avoid the node.
+    if (isTemporary(result.failure)) return true;
+    // A slow node always has a newer copy. So an error counts if it repeats for a copy that was
+    // sent after the first one had arrived.
+    if (copy.sentAtMs >= this.#ignoredErrorMs) return true;
+    this.#ignoredErrorMs = Math.min(this.#ignoredErrorMs, runtime.nowMs());
+    return false;
   }
 
   answer({ link, sentAtMs, isQueued }: Copy, reply: unknown): void {
