@@ -20,6 +20,7 @@ import {
   observe,
 } from './election.ts';
 import { LockLostError, LockTimeoutError, ReplyError } from './errors.ts';
+import { HeldLocks } from './held-locks.ts';
 import { findBlocker, findLock } from './holders.ts';
 import { type Confirmation, Lease } from './lease.ts';
 import { Lock } from './lock.ts';
@@ -59,11 +60,9 @@ const listStep = 1_000;
 export class FencepostClient {
   readonly #databases: Databases;
   readonly #name: string;
-  readonly #locks = new ChurnSet<Lock>();
+  readonly #locks = new HeldLocks();
   readonly #acquisitions = new ChurnSet<Acquisition>();
   readonly #closer = new AbortController();
-  readonly #holdsLocks = (): boolean => this.#locks.size > 0;
-  readonly #forgetLock = (lock: Lock): void => void this.#locks.delete(lock);
   readonly #checkDatabase: (() => void) | undefined;
 
   /**
@@ -263,7 +262,7 @@ export class FencepostClient {
    */
   async close(): Promise<void> {
     const [sinceMs, reason] = [runtime.nowMs(), closedError()];
-    for (const lock of this.#locks) lock.lose('closed');
+    this.#locks.loseAll();
     for (const acquisition of this.#acquisitions) acquisition.cancel(reason);
     this.#closer.abort(reason);
     await this.#databases.close(sinceMs);
@@ -339,8 +338,8 @@ export class FencepostClient {
     acquisition.throwIfCancelled();
     if (grant.kind === 'refusal') return grant;
     lease.begin(grant);
-    if (grant.node) nodes.noteGrant(grant.node, this.#holdsLocks);
-    const lock = new Lock({ lease, grant, maxHoldMs, onEnd: this.#forgetLock });
+    if (grant.node) nodes.noteGrant(grant.node, this.#locks.hasAny);
+    const lock = new Lock({ lease, grant, maxHoldMs, onEnd: this.#locks.delete });
     this.#locks.add(lock);
     const { name, owner, token } = lock;
     publish('acquire', { name, owner, token, durationMs: runtime.nowMs() - startMs });

@@ -68,8 +68,8 @@ export class Lock implements AsyncDisposable {
 
   /**
    * How many milliseconds the lock can still be trusted without another extension; 0 if it was lost
-   * or released. Unlike `signal`, this is correct immediately after the process was stopped, but
-   * not after the computer was asleep.
+   * or released. Unlike `signal`, this is correct immediately after the process was stopped, or
+   * the machine was suspended.
    */
   get trustedMs(): number {
     return this.signal.aborted ? 0 : this.#leaseMs;
@@ -131,6 +131,15 @@ export class Lock implements AsyncDisposable {
     this.#abort(error, 'aborted');
     // The caller of `handOver` doesn't expect to have to release the lock.
     if (transit !== undefined) for (const lease of [this.#lease, transit]) lease.giveUp(error);
+  }
+
+  /** @internal Catches up after a time in which the timers may have stood still. */
+  resume(): void {
+    if (this.#isOver) return;
+    if (this.#leaseMs === 0) return this.lose('expired', this.#failure);
+    if (this.#extension !== undefined) return;
+    this.#timer?.cancel();
+    this.#scheduleExtension();
   }
 
   /** @internal Aborts the signal, but keeps extending the lock while its holder stops. */

@@ -1,4 +1,5 @@
 import { randomUUID } from 'node:crypto';
+import os from 'node:os';
 import process from 'node:process';
 import timers from 'node:timers';
 
@@ -13,7 +14,7 @@ export interface Timer {
 }
 
 export interface Runtime {
-  /** Returns the monotonic time. */
+  /** Returns the monotonic time, which includes the time in which the machine was suspended. */
   nowMs(): number;
   /** Returns a number from 0 up to, but excluding, 1. */
   random(): number;
@@ -35,7 +36,7 @@ export interface Runtime {
 
 /** The client's only source of time, timers and random numbers. The simulator replaces it. */
 export const runtime: Runtime = {
-  nowMs: () => performance.now(),
+  nowMs: process.platform === 'linux' ? nowWithSuspensionsMs : () => performance.now(),
   random: () => Math.random(),
   uuid: () => randomUUID(),
   after,
@@ -44,6 +45,30 @@ export const runtime: Runtime = {
   afterMicrotasks: (action) => runOnce(atLoad.nextTick, process.nextTick, action),
   onExit,
 };
+
+/** Some containers report the uptime in whole seconds, so a smaller step may be a rounding error. */
+const suspensionMsMin = 1_000;
+
+/** When the uptime was last read, how far it was ahead of the process, and the sum of its steps. */
+const suspensions = { checkedMs: Number.NEGATIVE_INFINITY, leadMs: Number.NaN, totalMs: 0 };
+
+/** Linux stops the monotonic clock during a suspension, but not the machine's uptime. */
+function nowWithSuspensionsMs(): number {
+  const nowMs = performance.now();
+  // The uptime takes microseconds to read. The monotonic clock still runs while the kernel freezes
+  // the processes and devices, so no suspension fits between two readings in one millisecond.
+  if (Math.abs(nowMs - suspensions.checkedMs) >= 1) {
+    suspensions.checkedMs = nowMs;
+    // An application's test may have mocked `performance`, but fake timers leave this clock alone.
+    const leadMs = 1_000 * (os.uptime() - process.uptime());
+    if (Number.isNaN(suspensions.leadMs)) suspensions.leadMs = leadMs;
+    if (leadMs - suspensions.leadMs > suspensionMsMin) {
+      suspensions.totalMs += leadMs - suspensions.leadMs;
+      suspensions.leadMs = leadMs;
+    }
+  }
+  return nowMs + suspensions.totalMs;
+}
 
 type TimerFunctions = Pick<typeof timers, 'setTimeout' | 'clearTimeout'>;
 

@@ -121,6 +121,17 @@ describe('a holder', () => {
     expect(lock.signal.reason).toMatchObject({ reason: 'unconfirmed' });
   });
 
+  test.for([
+    [20_000, false],
+    [28_000, true],
+  ] as const)('whose machine is suspended for %i of 30000 ms is told: %s', async ([ms, isLost]) => {
+    const { scene, app, acquire } = await start(1);
+    const lock = await acquire(app, 'job', { ttlMs: 30_000 });
+    app.process.suspend(ms);
+    await scene.wait(ms + 300);
+    expect([lock.signal.aborted, lock.trustedMs > 26_000]).toEqual([isLost, !isLost]);
+  });
+
   test('never gets a grant that has expired while its process was frozen', async () => {
     const { scene, app, other, acquire, release } = await start(1);
     const first = await acquire(other, 'job');

@@ -18,6 +18,9 @@ const phases = ['microtasks', 'timers', 'poll', 'check'] as const;
 
 type Phase = (typeof phases)[number];
 
+/** A client notices a suspension within this time. */
+const noticeMicros = 250_000;
+
 /** The process whose event is running. All its microtasks run before any other event. */
 let current: AppProcess | undefined;
 
@@ -61,6 +64,7 @@ export class AppProcess {
   /** The end of the last pause, which is in the future while the process is frozen. */
   frozenUntilMicros = Number.NEGATIVE_INFINITY;
   #backlog: { readonly phase: Phase; readonly action: () => void }[] | undefined;
+  #suspendedMicros = 0;
 
   constructor(options: AppProcessOptions) {
     this.options = options;
@@ -80,11 +84,19 @@ export class AppProcess {
   /** Like `setTimeout`. */
   after(ms: number, action: () => void, mayKeepAlive = false): Timer {
     let isOver = false;
-    const event = this.schedule(Math.max(1, Math.min(ms, timerMsMax)) * 1_000, 'timers', () => {
+    const delayMicros = Math.max(1, Math.min(ms, timerMsMax)) * 1_000;
+    const dueMicros = this.#timerMicros + delayMicros;
+    const fire = (): void => {
       if (isOver) return;
+      const leftMicros = dueMicros - this.#timerMicros;
+      if (leftMicros >= 1) {
+        event = this.schedule(leftMicros, 'timers', fire);
+        return;
+      }
       timer.cancel();
       action();
-    });
+    };
+    let event = this.schedule(delayMicros, 'timers', fire);
     const timer: Timer = {
       cancel: () => {
         isOver = true;
@@ -127,12 +139,23 @@ export class AppProcess {
     });
   }
 
+  /** Like `freeze`, but the timers stand still, as on Linux. The process must not be frozen. */
+  suspend(ms: number): void {
+    this.freeze(ms);
+    this.#suspendedMicros += ms * 1_000;
+    this.frozenUntilMicros += noticeMicros;
+  }
+
+  get #timerMicros(): number {
+    return this.options.scheduler.nowMicros - this.#suspendedMicros;
+  }
+
   freeze(ms: number): void {
     if (this.isFrozen) return;
     const { scheduler } = this.options;
     const backlog: { readonly phase: Phase; readonly action: () => void }[] = [];
     this.#backlog = backlog;
-    this.frozenUntilMicros = scheduler.nowMicros + ms * 1_000;
+    this.frozenUntilMicros = Math.max(scheduler.nowMicros, this.frozenUntilMicros) + ms * 1_000;
     scheduler.after(ms * 1_000, () => {
       this.#backlog = undefined;
       backlog.sort((left, right) => phases.indexOf(left.phase) - phases.indexOf(right.phase));

@@ -9,6 +9,7 @@ import type { SimConnection } from './sim-connection.ts';
 /** The faults of applications and their connections. `Nemesis` injects those of the nodes. */
 export const clientFaultKinds = [
   'frozen-application',
+  'suspended-machine',
   'stalled-connection',
   'stalled-route',
   'dropped-connection',
@@ -27,6 +28,9 @@ const keepAliveMicros = 5_000_000;
 
 /** After a fault of this length, a node with a fast clock may have passed the waits over. */
 const silentMicros = 3_500_000;
+
+/** The client doesn't notice a shorter one. */
+const suspensionMsMin = 1_000;
 
 /** Longer than any run. */
 const foreverMicros = 1e9;
@@ -132,6 +136,10 @@ export class ClientFaults {
         if (process.isFrozen) return false;
         process.freeze(ms);
         return this.#note(name, ms, 'is frozen');
+      case 'suspended-machine':
+        if (process.isFrozen) return false;
+        process.suspend(suspensionMsMin + ms);
+        return this.#note(name, suspensionMsMin + ms, 'is suspended');
       case 'frozen-node':
         return this.#freezeNode(name);
       case 'closed-client':
