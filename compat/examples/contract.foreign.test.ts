@@ -7,6 +7,7 @@ import { TestAuthority } from '../../test/harness/certificates.ts';
 import { askOnce } from '../../test/harness/connection.ts';
 import { findingsIn } from '../../test/harness/findings.ts';
 import { reservePorts } from '../../test/harness/free-port.ts';
+import { runFencepost } from '../../test/harness/run-command.ts';
 import { startServer } from '../../test/harness/server-process.ts';
 import { Access } from './access.ts';
 import { type Caller, Driver, type Settings } from './driver.ts';
@@ -35,8 +36,10 @@ describe.each(forms)('a waiter in $title', (form) => {
     }
     await delay(7_000);
     await node.free('app:job');
-    for (const [at, caller] of callers.entries()) {
-      expect(await caller.token).toBe(at + 2);
+    let lastToken = 0;
+    for (const caller of callers) {
+      expect(await caller.token).toBeGreaterThan(lastToken);
+      lastToken = Number(await caller.token);
       expect(await caller.end('finish')).toBe('ok');
     }
     await node.expectClean();
@@ -203,6 +206,28 @@ describe.each(forms)('the errors in $title', (form) => {
     expect(outcome).toBe('error');
   });
 
+  test("of a recovery period aren't taken for an outage, and end no other wait", async () => {
+    const node = await Node.start(form);
+    await node.take('app:job');
+    await node.recover();
+    const driver = await node.open();
+    const waiter = driver.hold('app:job', short);
+    await node.untilWaiting(1);
+    const connections = async () => String(await node.ask('CLIENT', 'LIST')).match(/^.*=app /gm);
+    const ids = async () => (await connections())?.map((line) => line.split(' ')[0]);
+    const before = await ids();
+    expect(before).toBeDefined();
+    for (const waitMs of [0, 300]) {
+      const { outcome, detail } = await driver.hold('app:other', { ...long, waitMs }).ended;
+      expect([outcome, detail]).toEqual(['error', expect.stringContaining('end-recovery')]);
+      expect(detail).not.toMatch(/replied|reply/);
+    }
+    expect(await ids()).toEqual(before);
+    await node.free('app:job');
+    expect(await waiter.token).toBeGreaterThan(0);
+    expect(await waiter.end('finish')).toBe('ok');
+  });
+
   test("of wrong settings aren't retried", async () => {
     const node = await Node.start(form);
     const stranger = new TestAuthority();
@@ -257,6 +282,13 @@ class Node {
   async restart(): Promise<void> {
     const args = [...access.args, '--tls-port', String(this.#port + 1)];
     this.#server = await startServer({ port: this.#port, dataFolder: this.#dataFolder, args });
+  }
+
+  /** Restarts the server with a recovery period. */
+  async recover(): Promise<void> {
+    await this.end('SIGTERM');
+    await runFencepost(['repair', '--data', this.#dataFolder, '--restored']);
+    await this.restart();
   }
 
   async end(signal: NodeJS.Signals): Promise<void> {

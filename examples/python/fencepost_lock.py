@@ -204,5 +204,7 @@ def _is_temporary(reply: object) -> bool:
     if isinstance(reply, redis.ConnectionError):
         is_bad_certificate = isinstance(reply.__context__, ssl.SSLCertVerificationError)
         return not is_bad_certificate and not isinstance(reply, redis.AuthenticationError)
+    if "the server has recovered" in str(reply):  # A wait gets this refusal only at its end.
+        return False
     has_code = str(reply).startswith(("CLUSTERDOWN ", "LATE ", "TRYAGAIN ", "UNCERTAIN "))
     return has_code or isinstance(reply, (redis.TimeoutError, ClusterDownError, TryAgainError))

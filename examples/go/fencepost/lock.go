@@ -12,6 +12,7 @@ import (
 	"net"
 	"regexp"
 	"slices"
+	"strings"
 	"sync/atomic"
 	"time"
 
@@ -255,7 +256,9 @@ var temporaryReply = regexp.MustCompile(`^(CLUSTERDOWN|UNCERTAIN|TRYAGAIN|LATE|E
 // isTemporary returns whether another attempt, perhaps through another node, can succeed.
 func isTemporary(err error) bool {
 	if reply := redis.Error(nil); errors.As(err, &reply) {
-		return temporaryReply.MatchString(reply.Error())
+		// A wait gets the refusal of a recovery period only at its end.
+		isRecovering := strings.Contains(reply.Error(), "the server has recovered")
+		return temporaryReply.MatchString(reply.Error()) && !isRecovering
 	}
 	var netErr *net.OpError
 	isTLSAlert := errors.As(err, &netErr) && netErr.Op == "remote error"
