@@ -52,12 +52,12 @@ const identify = ({ cert, key } = own) => ['--cert', cert, '--key', key];
 
 test('every command that connects has the same flags', async () => {
   const commands = ['lock', 'shell', 'call', 'backup', 'check', 'cluster add', '--lock x'];
-  const flags = 'node url host port db user requirepass-file tls cacert cert key timeout'.split(
-    ' ',
-  );
+  const flags = 'node url host port user requirepass-file tls cacert cert key timeout'.split(' ');
   for (const command of commands) {
     const { stdout } = await runMain([...command.split(' '), '--help']);
     for (const flag of flags) expect(stdout, command).toContain(`--${flag} `);
+    const coversAllDatabases = /^(backup|check|cluster)/.test(command);
+    expect(stdout.includes('--db '), command).toBe(!coversAllDatabases);
   }
 });
 
