@@ -1,6 +1,7 @@
 import { hostname } from 'node:os';
 import { ChurnSet } from '../base/churn-map.ts';
 import { findErrorKind } from '../base/error-kind.ts';
+import { asForceReason } from '../base/force-reason.ts';
 import { Acquisition, type Refusal } from './acquisition.ts';
 import {
   changesConnection,
@@ -192,9 +193,7 @@ export class FencepostClient {
     // released in one step instead: one by one, others could join before the lock is free.
     const { owner = null, holders = [] } = lock ?? {};
     const only = owner === null || holders.length > 1 ? [] : ['OWNER', owner];
-    // The server would take this reason for its keyword.
-    const isKeyword = only.length === 0 && /^owner$/i.test(text);
-    const words = ['KFORCE', readText(name, 'name'), ...only, isKeyword ? `'${text}'` : text];
+    const words = ['KFORCE', readText(name, 'name'), ...only, asForceReason(text)];
     return (await this.#call(nodes, words)) === 1;
   }
 

@@ -140,7 +140,7 @@ test('using releases the lock after the callback, also if it throws', async () =
 });
 
 test('using rejects if the lock was lost while the callback ran', async () => {
-  const lost = client.using(key, { ttlMs: 10_000 }, () => other.force(key));
+  const lost = client.using(key, { ttlMs: 10_000 }, () => other.force(key, 'token'));
   await expect(lost).rejects.toThrow(LockLostError);
 });
 

@@ -1,4 +1,5 @@
 import { FencepostError } from '../../base/errors.ts';
+import { asForceReason } from '../../base/force-reason.ts';
 import { quoted } from '../../client/errors.ts';
 import { confirm } from '../confirm.ts';
 import { exitCodes, writeError } from '../exit-codes.ts';
@@ -186,7 +187,7 @@ async function forceLease(
 ): Promise<boolean> {
   const ofOwner = owner === undefined ? [] : ['OWNER', owner];
   const ofToken = token === undefined ? [] : ['TOKEN', token];
-  return (await client.call('KFORCE', name, ...ofOwner, ...ofToken, reason)) === 1;
+  return (await client.call('KFORCE', name, ...ofOwner, ...ofToken, asForceReason(reason))) === 1;
 }
 
 function leases(count: number): string {

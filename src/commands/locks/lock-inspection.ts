@@ -1,4 +1,5 @@
 import { asciiUpper, type ByteString } from '../../base/byte-string.ts';
+import { isForceKeyword } from '../../base/force-reason.ts';
 import { limits } from '../../base/limits.ts';
 import { stepsPerKey } from '../../base/meter.ts';
 import { holderOf, isAcquired } from '../../keyspace/grant.ts';
@@ -496,12 +497,12 @@ const kforce: Command = {
   execute({ keyspace, db }, [, key = '', ...options]) {
     const isOneOwner = asciiUpper(options[0] ?? '') === 'OWNER';
     const [, owner] = isOneOwner ? options.splice(0, 2) : [];
-    // Alone, the word is a reason.
     const hasToken = options.length > 1 && asciiUpper(options[0] ?? '') === 'TOKEN';
     const token = hasToken ? parseInteger(options.splice(0, 2)[1] ?? '') : undefined;
     if (hasToken && token === undefined) return NOT_AN_INTEGER;
     const [reason = '', ...more] = options;
-    if (more.length > 0 || (isOneOwner && owner === undefined)) return SYNTAX_ERROR;
+    if (isForceKeyword(reason) || (isOneOwner && owner === undefined)) return LACKS_VALUE;
+    if (more.length > 0) return SYNTAX_ERROR;
     if (reason.length > limits.forceReasonBytesMax) return REASON_TOO_LONG;
     const lease = keyspace.find(db, key);
     if (lease === undefined) return ZERO;
@@ -520,6 +521,8 @@ const IS_COUNTER = error(
   'WRONGTYPE the key is a counter, not a lock: it would start again at 1, and repeat tokens. ' +
     'If you are sure, delete it with DEL',
 );
+
+const LACKS_VALUE = error('ERR syntax error: write OWNER owner, TOKEN token, and then the reason');
 
 const NEEDS_OWNER = error('ERR the lock can have several holders: name the owner as well');
 

@@ -300,7 +300,10 @@ describe('KFORCE', () => {
   });
 
   test.each([
-    ['KFORCE a OWNER', 'syntax error'],
+    ...['OWNER', 'token', 'OWNER me TOKEN', 'TOKEN 1 OWNER', 'TOKEN 1 OWNER me'].map((options) => [
+      `KFORCE a ${options}`,
+      'syntax error: write OWNER owner, TOKEN token, and then the reason',
+    ]),
     ['KFORCE a two words', 'syntax error'],
     [`KFORCE a ${'x'.repeat(257)}`, 'the reason is longer than 256 bytes'],
   ])('%s returns the error "%s"', (line, message) => {
