@@ -130,6 +130,10 @@ describe.skipIf(lacks('helm'))('the chart', () => {
     expect(spec.template.spec.containers[0].image).toBe(repository + suffix);
   });
 
+  test.each([{ schedule: '@daily' }, { keep: 7 }])('refuses %o without a claim', (backups) => {
+    expect(() => render({ backups })).toThrow('without backups.claim');
+  });
+
   test('rejects a release name that no service can have', () => {
     expect(() => helm(['template', '1.locks'])).toThrow('choose another name');
   });

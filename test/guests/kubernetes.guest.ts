@@ -294,8 +294,8 @@ describe('changes', () => {
   });
 
   test('scheduled backups keep the newest files', async () => {
-    await upgrade("--set backups.keep=1,backups.schedule='0 0 30 2 *',networkPolicy.enabled=true");
     await paste('backups.claim');
+    await upgrade("--set backups.keep=1,backups.schedule='0 0 30 2 *',networkPolicy.enabled=true");
     const first = await paste('first-backup');
     await desk('kubectl delete job first-backup');
     const listed = (await paste('first-backup')).match(/(?<=^-rw.* )\S+\.backup$/gm) ?? [];

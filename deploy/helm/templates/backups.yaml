@@ -39,4 +39,7 @@ spec:
           {{- include "fencepost.pod" . | nindent 10 }}
             - name: backups
               persistentVolumeClaim: { claimName: {{ quote .Values.backups.claim }} }
+{{- else if or (ne .Values.backups.schedule "17 * * * *") (ne (int .Values.backups.keep) 48) }}
+  {{- /* A template can't tell which values the user has set, so these repeat the defaults. */}}
+  {{- fail "backups.schedule and backups.keep make no backups without backups.claim: set that value too, or remove them" }}
 {{- end }}
