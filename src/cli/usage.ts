@@ -62,6 +62,7 @@ export async function runProgram(
 ): Promise<void> {
   await suggestCall(program, args[0] ?? '');
   for (const command of leavesOf(program)) refuseLostValues(command);
+  hideShortHelp(program);
   try {
     await program.parseAsync(args, { from: 'user' });
   } catch (failure) {
@@ -71,6 +72,15 @@ export async function runProgram(
     const advice = 'write --host HOST for a server, or --help for the help';
     throw new FencepostError('BAD_OPTION', `option '-h' has no host, so nothing ran: ${advice}`);
   }
+}
+
+/** `-h` names a host, so the help must not offer it as a short form of `--help`. */
+function hideShortHelp(command: Command): void {
+  command.configureHelp({
+    ...command.configureHelp(),
+    optionTerm: ({ long, flags }) => (long === '--help' ? long : flags),
+  });
+  for (const each of command.commands) hideShortHelp(each);
 }
 
 /** redis-cli needs no `call` before a command of the server. */

@@ -56,6 +56,10 @@ describe.each(callsOf(createProgram([], () => {})))('%j', (path, required, opera
   const words = [...path, ...required, ...operands];
   const places = new Set([0, 1, path.length, words.length]);
 
+  test("the help doesn't offer -h for the help", async () => {
+    expect((await parse([...path, '--help'])).stdout).toMatch(/^ +--help /m);
+  });
+
   test('-h without a host never succeeds', async () => {
     expect(await parse([...path, '-h'])).toMatchObject({ code: 64, taken: undefined });
     for (const at of places) {
