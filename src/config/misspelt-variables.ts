@@ -21,6 +21,7 @@ export function refuseMisspeltSettings(environment: Environment): void {
       [variableOf({ flag: setting.name }), variableOf(setting)],
     ]),
     ['FENCEPOST_PASSWORD', 'FENCEPOST_REQUIREPASS'],
+    ['FENCEPOST_PASSWORD_FILE', 'FENCEPOST_REQUIREPASS_FILE'],
   ]);
 }
 
@@ -33,7 +34,12 @@ export function refuseMisspeltVariables(
     if (!name.startsWith(prefix) || value === undefined || isServiceLink(name, value)) return [];
     if (spellings.some(([, variable]) => variable === name)) return [];
     const forms = formsOf(name);
-    const similar = spellings.filter(([each]) => formsOf(each).some((it) => forms.includes(it)));
+    // Only a real variable can be mistyped: `FENCEPOST_BIN` is no attempt at `bind`.
+    const similar = spellings.filter(([written, variable]) =>
+      written === variable
+        ? formsOf(written).some((it) => forms.includes(it))
+        : formsOf(written)[0] === forms[0],
+    );
     const meant = [...new Set(similar.map(([, variable]) => variable))].join(' or ');
     return meant === '' ? [] : `unknown variable ${name}: write ${meant}, or unset it`;
   });

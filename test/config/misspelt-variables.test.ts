@@ -10,7 +10,7 @@ const read = (name: string) =>
 
 test.each([
   ['PASSWORD', 'REQUIREPASS'],
-  ['PASSWORD_FILE', 'REQUIREPASS'],
+  ['PASSWORD_FILE', 'REQUIREPASS or FENCEPOST_REQUIREPASS_FILE'],
   ['REQUIRE_PASS', 'REQUIREPASS'],
   ['REQUIREPAS', 'REQUIREPASS'],
   ['REQIUREPASS', 'REQUIREPASS'],
@@ -30,7 +30,7 @@ test.each([
 test.each([
   ...['NODES', 'USER', 'TLS', 'CACERT', 'CERT', 'KEY'],
   ...['TOKEN', 'JOB', 'JOB_FD'],
-  ...['URL', 'VERSION', 'IMAGE', 'PREFIX', 'DB', 'PATH', 'HOME', 'ENABLED'],
+  ...['URL', 'VERSION', 'IMAGE', 'PREFIX', 'DB', 'PATH', 'HOME', 'ENABLED', 'BIN'],
 ])('FENCEPOST_%s belongs to a command, a job or an application', (name) => {
   expect(read(name)).toEqual(new Map());
 });
