@@ -136,7 +136,7 @@ export class ConnectionLocks {
       ...wanted,
       state: 'requested',
       isInFlight: false,
-      promisedMs: replaced?.promisedMs ?? 0,
+      promisedMs: 0,
       isSilent: false,
       sendToken: undefined,
       ...timesOf(this.#nowMs, ttlMs),
@@ -267,6 +267,8 @@ export class ConnectionLocks {
       return complete(reply);
     }
     const replaced = this.#bySession.get(session)?.get(nameOf(lock.work));
+    // Only now is it known whether a pipeline has extended or released the earlier lease.
+    lock.promisedMs = Math.max(lock.promisedMs, replaced?.promisedMs ?? 0);
     this.#add(lock);
     if (!this.#isDue(lock)) return complete(reply);
     // After a wait, the lease may have started at any time since the request was sent. The client

@@ -271,6 +271,18 @@ describe.each([1, 2])('after KEXTEND on the connection of a lock with SESSION to
     }
   });
 
+  test.each([
+    [['KUNLOCK a me', lock], null],
+    [[`KEXTEND a me ${9 * ttlMs}`, lock], 'me'],
+  ])('the pipeline %j keeps the promise only for the same lease', (lines, holder) => {
+    const [cluster, client] = extendBy(5 * ttlMs);
+    for (const line of lines) client.say(line);
+    cluster.run(ttlMs);
+    client.close();
+    cluster.run(holder === null ? tickMs : 6 * ttlMs);
+    expect(ask(cluster, 'GET a')).toBe(holder);
+  });
+
   test.each(['disconnect', 'cut'])('a %s ends the lease no sooner than asked for', (fault) => {
     const [cluster, client] = extendBy(5 * ttlMs);
     cluster.lead(3).run(ttlMs);

@@ -192,7 +192,7 @@ interface LockOptions extends WaitOptions {
   readonly mode: LockMode;
   /** How many clients may hold the lock. */
   readonly limit: number;
-  /** `SESSION`: the lock is released when the connection closes. */
+  /** `SESSION`: the client's node extends the lock while the connection is open. */
   readonly isSession: boolean;
   /** `GET`: if the lock is taken, the reply describes its holder. */
   readonly wantsHolder: boolean;
