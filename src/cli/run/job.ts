@@ -33,6 +33,7 @@ export class Job {
   readonly guarded: Promise<void>;
   #child: ChildProcess | undefined;
   #isInterrupted = false;
+  #isCutShort = false;
 
   /** Starts the guard (`job-guard.ts`). Call `close` at the end. */
   constructor(ttlMs: number, isQuiet = false) {
@@ -40,6 +41,11 @@ export class Job {
     // The client trusts a lease for 90 % of its time. Use most of the rest to stop.
     this.#graceMs = Math.min(0.08 * ttlMs, stopMsMax);
     this.guarded = this.#startGuard();
+  }
+
+  /** Whether the command had succeeded, but the processes that it left were then interrupted. */
+  get isCutShort(): boolean {
+    return this.#isCutShort;
   }
 
   /** Makes the guard stop the job after this time, unless it is called again. */
@@ -177,6 +183,7 @@ export class Job {
         );
       }
       await sleep(count < quickPollCount ? 50 : 250);
+      this.#isCutShort = this.#isInterrupted;
     }
   }
 }

@@ -52,7 +52,7 @@ async function run(
       writeRecord(context.client, lock, { leftMs: holdEndMs - performance.now(), hasJobEnded });
     const [, exitCode] = await Promise.all([record(false), runJob(job, words, lock, options)]);
     const [wasHeld] = await Promise.all([release(lock, options), record(true)]);
-    if (hasSigint && exitCode !== 0) return dieOfSigint();
+    if (hasSigint && (exitCode !== 0 || job.isCutShort)) return dieOfSigint();
     return wasHeld ? exitCode : exitCode || exitCodes.failed;
   } catch (failure) {
     if (!interrupted.signal.aborted) throw failure;

@@ -154,6 +154,14 @@ test('run succeeds after SIGINT if the command does', async () => {
   expect(await process.ended()).toEqual({ code: 0, signal: null });
 });
 
+test('run dies of SIGINT if that stops the background work of a successful command', async () => {
+  const process = await start('sleep 300 & echo ready');
+  await eventually('run waits', msMax, async () => /has ended/.test(process.output) || undefined);
+  process.signal('SIGINT');
+  expect(await process.ended()).toEqual({ code: null, signal: 'SIGINT' });
+  expect(await client.get(name)).toBeNull();
+});
+
 test('run dies of SIGINT while it waits, so that its shell script stops', async () => {
   const lock = await client.acquire(name, { ttlMs: 10_000 });
   const process = startWaiting('echo started', ['--wait', '20s']);
