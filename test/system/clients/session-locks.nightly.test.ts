@@ -60,7 +60,10 @@ test('a node that stops gracefully releases the locks of its clients', async () 
 });
 
 /** Runs the recipe of docs/use/leader.md against a node. Returns once it has been elected. */
-async function elect(id: number): Promise<{ term: number; signal: AbortSignal }> {
+async function elect(
+  id: number,
+  stop?: AbortSignal,
+): Promise<{ term: number; signal: AbortSignal }> {
   const page = readFileSync(new URL('../../../docs/use/leader.md', import.meta.url), 'utf8');
   const [, code] = /## With any Redis client.*?```js\n(.*?)```/s.exec(page) ?? [];
   const AsyncFunction = Object.getPrototypeOf(async () => {}).constructor;
@@ -71,10 +74,12 @@ async function elect(id: number): Promise<{ term: number; signal: AbortSignal }>
       randomUUID,
       sleep,
       ttlMs,
+      stop,
       ...address,
       scheduler: { start, stop() {} },
     };
-    new AsyncFunction(...Object.keys(variables), code)(...Object.values(variables)).catch(reject);
+    const body = `stop?.addEventListener('abort', () => resign());\n${code}`;
+    new AsyncFunction(...Object.keys(variables), body)(...Object.values(variables)).catch(reject);
   });
 }
 
@@ -93,4 +98,19 @@ test('the election recipe resigns before the next leader starts if its node free
   expect(second.signal.aborted).toBe(false);
   expect(await group.ask(1, 'KFORCE', 'scheduler')).toBe(1);
   await eventually('the leader resigns', 5 * ttlMs, () => second.signal.aborted || undefined);
+});
+
+test('a standby of the election recipe leaves the queue when it resigns', async () => {
+  await group.ask(1, 'KLOCK', 'scheduler', 'leader', '600000', 'WAIT', `${ttlMs}`);
+  const untilWaiters = (count: number): Promise<boolean> =>
+    eventually(`${count} clients wait`, 5 * ttlMs, async () => {
+      const waiters = await group.ask(1, 'KWAITERS', 'scheduler');
+      return (Array.isArray(waiters) && waiters.length === count) || undefined;
+    });
+  const stop = new AbortController();
+  const standby = elect(2, stop.signal).catch((failure: unknown) => failure);
+  await untilWaiters(1);
+  stop.abort();
+  await untilWaiters(0);
+  expect(await standby).toBeInstanceOf(Error);
 });
