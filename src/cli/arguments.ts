@@ -12,7 +12,9 @@ import { unescapeText } from '../base/lossless-text.ts';
  */
 export function refuseLostBytes(argument: string): void {
   if (!argument.includes('\ufffd')) return;
-  const advice = String.raw`for a name or an owner, use --quoted-input, and write '"caf\xe9"'`;
+  const advice =
+    String.raw`for a name or an owner, use --quoted-input, and write '"caf\xe9"'; ` +
+    'put such an argument of a job into a script';
   throw new FencepostError('BAD_OPTION', `an argument isn't UTF-8, or contains U+FFFD: ${advice}`);
 }
 

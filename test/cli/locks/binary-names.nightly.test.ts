@@ -144,7 +144,7 @@ test.each(['lock "$name"', 'run job echo "$name"'])(
     const options = { env: { ...process.env, ...env }, encoding: 'utf8' } as const;
     const result = spawnSync('sh', ['-c', script, process.execPath, fencepostCommand], options);
     expect(result).toMatchObject({ status: 64, stdout: '' });
-    expect(result.stderr).toContain('use --quoted-input');
+    expect(result.stderr).toMatch(/use --quoted-input.*of a job into a script/);
     expect(await redis.dbsize()).toBe(0);
   },
 );
