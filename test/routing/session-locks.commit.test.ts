@@ -295,6 +295,17 @@ describe.each([1, 2])('after KEXTEND on the connection of a lock with SESSION to
     expect(read()).toBeNull();
   });
 
+  test('one in a transaction or a script is refused, and the node keeps extending', () => {
+    const [cluster, client] = extendBy(1);
+    const answers = [
+      client.transaction('KEXTEND a me 3000'),
+      client.run('EVAL', "return redis.call('KEXTEND', KEYS[1], 'me', 3000)", '1', 'a'),
+    ];
+    cluster.run(4 * ttlMs);
+    for (const answer of answers) expect(`${plainReply(answer)}`).toContain('send it on its own');
+    expect([client.isOpen, ask(cluster, 'GET a')]).toEqual([true, 'me']);
+  });
+
   test("another owner's extension is refused", () => {
     const [cluster, client] = extendBy(1);
     expect(askAs(cluster, client, 'KEXTEND a you 9000')).toBeNull();

@@ -298,6 +298,10 @@ const NO_ASYNC = error("ERR ASYNC can't be used in a script or transaction");
 const ASYNC_WITHOUT_WAIT = error('ERR ASYNC needs WAIT');
 
 /** With GET, the results that a connection hasn't fetched could take gigabytes. */
+const NO_SESSION_EXTENSION = error(
+  "ERR KEXTEND of a lock with SESSION can't be used in a script or transaction: send it on its own",
+);
+
 const ASYNC_CONFLICT = error("ERR ASYNC can't be combined with SESSION or GET");
 
 const HEARTBEAT_WITHOUT_SESSION = error('ERR HEARTBEAT needs SESSION');
@@ -382,6 +386,9 @@ const kextend: Command = {
     if (isForNode && (hold === undefined || !keyspace.isOwnGrant(hold))) return NULL;
     if (!isLock(lease)) return WRONG_TYPE;
     if (hold === undefined) return NULL;
+    // Only a command of its own can name the lock's request, without which its node would stop.
+    const isNested = context.within === 'script' || context.within === 'transaction';
+    if (isNested && isForSession(hold)) return NO_SESSION_EXTENSION;
     // The node's extension may overtake a longer one of the holder, on which that relies.
     const untilMs = isForNode ? Math.max(expiresAtMs, hold.expiresAtMs) : expiresAtMs;
     return integer(keyspace.extend(lease, owner, untilMs));
