@@ -53,7 +53,7 @@ async function run(
     const [, exitCode] = await Promise.all([record(false), runJob(job, words, lock, options)]);
     const [wasHeld] = await Promise.all([release(lock, options), record(true)]);
     if (hasSigint && (exitCode !== 0 || job.isCutShort)) return dieOfSigint();
-    return wasHeld ? exitCode : exitCode || exitCodes.failed;
+    return wasHeld && !job.isCutShort ? exitCode : exitCode || exitCodes.failed;
   } catch (failure) {
     if (!interrupted.signal.aborted) throw failure;
     return hasSigint ? dieOfSigint() : exitCodeOfSignal(interrupted.signal.reason);

@@ -154,11 +154,14 @@ test('run succeeds after SIGINT if the command does', async () => {
   expect(await process.ended()).toEqual({ code: 0, signal: null });
 });
 
-test('run dies of SIGINT if that stops the background work of a successful command', async () => {
+test.for([
+  ['SIGINT', { code: null, signal: 'SIGINT' }],
+  ['SIGTERM', { code: 1, signal: null }],
+] as const)('run fails if %s stops the background work of a command', async ([signal, end]) => {
   const process = await start('sleep 300 & echo ready');
   await eventually('run waits', msMax, async () => /has ended/.test(process.output) || undefined);
-  process.signal('SIGINT');
-  expect(await process.ended()).toEqual({ code: null, signal: 'SIGINT' });
+  process.signal(signal);
+  expect(await process.ended()).toEqual(end);
   expect(await client.get(name)).toBeNull();
 });
 
