@@ -2,6 +2,8 @@ import type { ProfileFields } from '../sim/profile.ts';
 import type { Edit, Mutant } from './mutant.ts';
 
 const lease = 'src/client/lease.ts';
+const client = 'src/client/client.ts';
+const election = 'src/client/election.ts';
 const lock = 'src/client/lock.ts';
 const link = 'src/client/routing/link.ts';
 const nodes = 'src/client/routing/nodes.ts';
@@ -29,8 +31,97 @@ function mutant(name: string, breaks: string, edit: Edit, profile: ProfileFields
   return { name, breaks, edits: [edit], nodes: 1, catcher: 'client', profile };
 }
 
+/** Has no profile, so that it meets the same seeds as each commit. */
+function planted(name: string, breaks: string, edit: Edit): Mutant {
+  return { name, breaks, edits: [edit], catcher: 'client' };
+}
+
+/** Bugs that only an application of a certain kind reveals. Seeds 1 to 25 must catch each. */
+export const plantedMutants: readonly Mutant[] = [
+  // A holder misses a partial loss.
+  planted('partial-loss-ignored', 'an extension succeeds if one of several locks is left', {
+    file: lease,
+    from: "answers.some(({ reply }) => typeof reply !== 'number')",
+    to: "answers.every(({ reply }) => typeof reply !== 'number')",
+  }),
+  planted('last-lock-extended', 'only the last of several locks is extended', {
+    file: lease,
+    from: 'Promise.all(names.map((key) =>',
+    to: 'Promise.all(names.slice(-1).map((key) =>',
+  }),
+  // A cancellation races with a grant, or with the work.
+  planted('cancelled-grant-returned', 'a caller gets the lock that its cancellation has released', {
+    file: client,
+    from: 'acquisition.throwIfCancelled();',
+    to: ';',
+  }),
+  planted('late-cancellation-releases', 'a signal that aborts after the grant releases the lock', {
+    file: client,
+    from: 'stopListening();',
+    to: ';',
+  }),
+  planted('resignation-stops-extending', 'the lease of a leader that is stopping expires', {
+    file: election,
+    from: 'lock.askToStop(signal?.reason)',
+    to: "lock.lose('closed', signal?.reason)",
+  }),
+  planted('step-down-releases', "a leader's release doesn't wait for its callbacks", {
+    file: lock,
+    from: 'return Promise.resolve(wasHeld);',
+    to: ';',
+  }),
+  // A wait is repeated after a fault, when it is too late or too soon for that.
+  planted('ended-wait-repeated', 'a silent link repeats a wait whose caller has given up', {
+    file: nodes,
+    from: '#reroute(request) {\n        if (request.isSettled)',
+    to: '#reroute(request) {\n        if (request.isSettled && !request.options.wait)',
+  }),
+  planted('cancelled-wait-repeated', 'a cancelled caller asks once more after its release', {
+    file: acquisition,
+    from: 'for (;;) {\n            this.throwIfCancelled();',
+    to: 'for (;;) {',
+  }),
+  planted('outage-looks-busy', 'a wait that runs out is refused without asking a leader', {
+    file: acquisition,
+    from: 'if (this.#isWaiting && hasTimedOut)',
+    to: "if (this.#isWaiting && hasTimedOut && !this.#cancellation) return { kind: 'refusal' }; if (false)",
+  }),
+  // A clean-up works only with the default settings.
+  planted('clean-up-without-prefix', 'the release of a caller that gave up lacks the prefix', {
+    file: nodes,
+    from: 'addPrefix(words, this.#prefix)',
+    to: "addPrefix(words, options.isRelease && options.trace?.links.length ? '' : this.#prefix)",
+  }),
+  planted('clean-up-of-generated-owners', 'a chosen owner that gives up sends no release', {
+    file: lease,
+    from: 'if (this.trace.runCount > 0)',
+    to: 'if (this.trace.runCount > 0 && !this.options.isOwnerChosen)',
+  }),
+];
+
 /** Mutants of `FencepostClient`, and of the rules of the server that exist for it. */
 export const clientMutants: readonly Mutant[] = [
+  ...plantedMutants,
+  mutant(
+    'clean-up-of-one-lock',
+    'a caller that gives up after its grant releases only the first of its locks',
+    {
+      file: lease,
+      from: 'const unlock = names.length > 1 ?',
+      to: 'const unlock = names.length > 1 && (this.#isInUse || this.trace.links.length > 0) ?',
+    },
+    { ...calm, workload: { ...longLeases, batchCountMax: 0, thinkMs: 100 } },
+  ),
+  mutant(
+    'suspension-unnoticed',
+    'the timers of locks stay late after a suspension',
+    { file: 'src/client/held-locks.ts', from: 'lock.resume();', to: ';' },
+    {
+      ...freezes,
+      clientFaults: ['suspended-machine'],
+      workload: { ttlsMs: [3_000], thinkMs: 300 },
+    },
+  ),
   mutant(
     'extension-trusted-late',
     'trust counts from the reply to an extension',

@@ -4,6 +4,7 @@ import { beforeAll, expect, test } from 'vitest';
 import { focuses } from '../sim/profile.ts';
 import { classMutants, mutants } from './all-mutants.ts';
 import { classes } from './classes.ts';
+import { plantedMutants } from './client-mutants.ts';
 import { applyEdit, compiledPath, findStale } from './mutant.ts';
 import { type Outcome, tableOf } from './table.ts';
 
@@ -21,6 +22,19 @@ test('the simulator catches a mutant and reports the violated invariant', {
   expect(stdout).toMatch(/^B22.*: caught by the simulator at seed \d+: .+/m);
   expect(status).toBe(0);
 });
+
+test.for(plantedMutants)(
+  "the client's seeds of each commit catch $name",
+  {
+    tags: 'nightly',
+    timeout: 600_000,
+  },
+  ({ name }) => {
+    const args = [program, '--rules', '--only', name, '--seed', '1', '--seeds', '25'];
+    const { stdout } = spawnSync(process.execPath, args, { encoding: 'utf8' });
+    expect(stdout).toContain('caught by the client');
+  },
+);
 
 test('a search without seeds fails and reports that the mutant survived', () => {
   const args = [program, '--only', 'B11', '--seeds', '0'];

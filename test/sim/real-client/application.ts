@@ -37,6 +37,9 @@ export interface ApplicationOptions {
 
 const workerCount = 3;
 
+/** Many leaders have this time to live, and need longer than that to stop. */
+const shortTermMs = 800;
+
 /** A correct program with one real `FencepostClient`, which its callers share. */
 export class Application {
   readonly name: string;
@@ -257,7 +260,7 @@ export class Application {
     const { holds, workload, wasFlawlessSince } = this.#options;
     const { scheduler } = this.process.options;
     const key = this.#keyOf(db, drawName(this.#prng, 'leader', scheduler.nowMs));
-    const options = { ttlMs: drawTtlMs(this.#prng, workload) };
+    const options = { ttlMs: this.#prng.oneIn(2) ? shortTermMs : drawTtlMs(this.#prng, workload) };
     const aborter = new AbortController();
     this.process.after(this.#prng.between(500, 8_000), () => aborter.abort(aborted));
     let finishCallback = (): void => undefined;
@@ -277,7 +280,7 @@ export class Application {
     };
     const onLost = async (): Promise<void> => {
       const finish = finishCallback;
-      await this.process.sleep(drawStopMs(this.#prng));
+      await this.process.sleep(this.#prng.oneIn(2) ? 2 * shortTermMs : drawStopMs(this.#prng));
       finish();
     };
     const sinceMicros = scheduler.nowMicros;
