@@ -30,7 +30,9 @@ export async function checkTrailingFlag(
 ): Promise<void> {
   // `-n` chooses the database in redis-cli.
   const all = [...flags, ...redisFlags.keys(), '-n', '--help'];
-  const flag = words.find((word) => all.includes(word.replace(/=.*/s, '')));
+  // A value can also be attached, as in `-p7400`.
+  const spelt = words.map((word) => word.replace(/^(-p(?=\d+$)|-u(?=\w+:\/\/))/, '$1='));
+  const flag = spelt.find((word) => all.includes(word.replace(/=.*/s, '')));
   if (flag === undefined) return;
   const arity = (await findArity(words[0] ?? '')) ?? 1;
   const hasValue = !/=|^--(tls|quoted-input|help)$/.test(flag) && words.at(-1) !== flag;

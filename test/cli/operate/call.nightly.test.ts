@@ -162,6 +162,8 @@ describe('call returns exit code 64 and prints one line for', () => {
     [['call', 'DEL', '--port', '7301', 'foo'], '--port follows the command'],
     [['call', 'FLUSHDB', '--db=1'], '--db follows the command'],
     [['call', 'DEL', 'foo', '-p', '7301'], '-p follows the command'],
+    [['call', 'DEL', 'foo', '-p7301'], '-p follows the command'],
+    [['call', 'DEL', 'foo', '-uredis://127.0.0.1:7301'], '-u follows the command'],
     [['call'], "missing required argument 'command'"],
     [['--port', '7500'], "unknown option '--port': did you mean 'fencepost serve --port'?"],
   ] as const)('%j', async ([args, reason]) => {
