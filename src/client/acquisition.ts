@@ -22,7 +22,7 @@ export interface AcquisitionOptions {
   readonly previousOwner: string | undefined;
 }
 
-/** The minimum time for the first reply and the last one, because the client may have to connect. */
+/** The minimum time for the first and the last reply, because the client may have to connect. */
 const replyMsMin = 1_000;
 
 /** A grant is confirmed if it has waited in the queue for this fraction of the time to live. */
@@ -34,7 +34,8 @@ const freshFraction = 0.1;
  * always safe.
  *
  * A place in the queue proves nothing about the end of the wait, because the cluster may have lost
- * its majority since. So a caller whose time runs out asks once more, and only that reply refuses it.
+ * its majority since. So a caller whose time runs out asks once more, and only that reply
+ * refuses it.
  */
 export class Acquisition {
   readonly #nodes: Nodes;

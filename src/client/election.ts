@@ -143,8 +143,11 @@ class Outages {
     this.#isReported = true;
     if (this.#onError !== undefined) return void (await this.#onError(failure));
     const cause = failure instanceof Error && failure.cause ? `: ${messageOf(failure.cause)}` : '';
-    const message = `${this.#subject} can't reach the lock server, and keeps trying: ${messageOf(failure)}`;
-    process.emitWarning(message + cause, { type: 'FencepostWarning', code: 'OUTAGE' });
+    const problem = `${this.#subject} can't reach the lock server, and keeps trying`;
+    process.emitWarning(`${problem}: ${messageOf(failure)}${cause}`, {
+      type: 'FencepostWarning',
+      code: 'OUTAGE',
+    });
   }
 
   end(): void {

@@ -32,7 +32,9 @@ export class Lock implements AsyncDisposable {
    * lease expired can't do damage.
    */
   readonly token: number;
-  /** Aborts with a `LockLostError` if the lock can no longer be trusted, or a leader has to stop. */
+  /**
+   * Aborts with a `LockLostError` if the lock can no longer be trusted, or a leader has to stop.
+   */
   readonly signal: AbortSignal;
   readonly #lease: Lease;
   readonly #aborter = new AbortController();
@@ -79,8 +81,8 @@ export class Lock implements AsyncDisposable {
    * Releases the lock. If no node replies within the client's `timeoutMs`, the promise rejects. The
    * client then keeps trying in the background, unless the caller has chosen the owner.
    *
-   * In an election, it aborts `signal` and resolves at once. The lease then ends when `onElected` and
-   * `onLost` have returned.
+   * In an election, it aborts `signal` and resolves at once. The lease then ends when `onElected`
+   * and `onLost` have returned.
    *
    * @returns false if it had already been lost
    * @throws FencepostError NO_REPLY, or the server's error

@@ -46,7 +46,7 @@ export const runtime: Runtime = {
   onExit,
 };
 
-/** Some containers report the uptime in whole seconds, so a smaller step may be a rounding error. */
+/** Some containers report the uptime in whole seconds, so a smaller step may be from rounding. */
 const suspensionMsMin = 1_000;
 
 /** When the uptime was last read, how far it was ahead of the process, and the sum of its steps. */

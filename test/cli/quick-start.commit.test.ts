@@ -118,6 +118,6 @@ test('package.json defines the npm scripts that the README uses', () => {
   );
   expect(readme).toMatch(/^npm install && npm start( |$)/m);
   expect(readme).toMatch(/^npm test( |$)/m);
-  expect(scripts.start).toMatch(/^node (--\S+ )*bin\/fencepost\.js serve$/);
+  expect(scripts.start).toMatch(/^node (--\S+ )*bin\/fencepost\.js serve --create-default-data$/);
   expect(scripts.test).toEqual(expect.any(String));
 });

@@ -53,7 +53,7 @@ describe('no lock stays without a holder', () => {
     expect(scene.heldKeys).toEqual([]);
   });
 
-  test('if the leader grants the wait of a node that has lost power', async () => {
+  test('if a cancelled wait is parked for a node that has lost power', async () => {
     const { scene, app, other, acquire, release } = await start(3);
     const first = await acquire(other, 'job');
     const controller = new AbortController();
@@ -74,7 +74,7 @@ describe('no lock stays without a holder', () => {
     const { grantCount } = world.book;
     await release(other, first);
     await scene.wait(10_000);
-    expect([world.book.grantCount - grantCount, scene.heldKeys]).toEqual([1, []]);
+    expect([world.book.grantCount - grantCount, scene.heldKeys]).toEqual([0, []]);
   });
 
   test('if an acquisition arrives after its caller has given up', async () => {
@@ -495,7 +495,7 @@ test('a wait that outlasts a failover ends with a busy lock', async () => {
   expect(await scene.finish(waiting)).toBeNull();
 });
 
-test('callers that time out together on a slow server all learn that the lock is busy', async () => {
+test('callers that time out together on a slow server learn that the lock is busy', async () => {
   const { scene, app, other, acquire } = await start(1, { shareCountMax: 4 });
   await acquire(other, 'job');
   const waiting = scene.begin(app, (client) =>

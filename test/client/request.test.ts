@@ -3,7 +3,7 @@ import { replyErrorOf } from '../../src/client/errors.ts';
 import type { Link } from '../../src/client/routing/link.ts';
 import { type Copy, PendingRequest, type RequestHost } from '../../src/client/routing/request.ts';
 
-/* Which copy of a wait may end it. Each case begins at 100 ms, with a copy that was sent at 50 ms. */
+/* Which copy of a wait may end it. Each case begins at 100 ms, with a copy sent at 50 ms. */
 
 beforeEach(() => {
   vi.useFakeTimers();

@@ -84,7 +84,8 @@ export const plantedMutants: readonly Mutant[] = [
   planted('outage-looks-busy', 'a wait that runs out is refused without asking a leader', {
     file: acquisition,
     from: 'if (this.#isWaiting && hasTimedOut)',
-    to: "if (this.#isWaiting && hasTimedOut && !this.#cancellation) return { kind: 'refusal' }; if (false)",
+    to: `if (this.#isWaiting && hasTimedOut && !this.#cancellation) return { kind: 'refusal' };
+      if (false)`,
   }),
   // A clean-up works only with the default settings.
   planted('clean-up-without-prefix', 'the release of a caller that gave up lacks the prefix', {

@@ -46,7 +46,9 @@ export class Totals {
     }
   }
 
-  /** Whether a run had all required kinds of events, and the runs tested and excused as they should. */
+  /**
+   * Whether a run had all required kinds of events, and the runs tested and excused as they should.
+   */
   get proves(): boolean {
     const faults = [...this.#missingInvariants(), ...this.#overusedExcuses()];
     return !this.#provesNothing && faults.length === 0;

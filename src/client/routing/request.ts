@@ -26,8 +26,8 @@ export interface RequestOptions {
   readonly limitMs: number;
   readonly sinceMs?: number | undefined;
   /**
-   * Until this time, the request outlasts `limitMs` while other requests get their replies. Thousands
-   * of them may be ahead of it, and a busy server must not look like one that has failed.
+   * Until this time, the request outlasts `limitMs` while other requests get their replies.
+   * Thousands of them may be ahead of it, and a busy server must not look like one that has failed.
    */
   readonly busyEndMs?: number | undefined;
   /** The default is `main`. */

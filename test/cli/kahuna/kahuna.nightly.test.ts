@@ -182,7 +182,7 @@ test("a second --unlock doesn't release a later lease", async () => {
   expect(await client.get('job')).not.toBeNull();
 });
 
-test('a step in a separate shell never uses the only record, which may be of another job', async () => {
+test('a separate shell never uses the only record, which may be of another job', async () => {
   expect(await runStep(lockJob)).toBe(0);
   for (const line of ['--unlock job', '--extend-lock job --expires 1000'])
     expect(await runStep(line)).toBe(64);

@@ -139,7 +139,7 @@ export class Applications {
     this.faults.start();
   }
 
-  /** @param given replaces the drawn options. `nodeIds` are the nodes that its client knows at first */
+  /** @param given replaces the drawn options. `nodeIds` are the nodes that it knows at first */
   add(given?: { readonly nodeIds: readonly number[]; readonly timeoutMs: number }): Application {
     const { prng, trace } = this.#options;
     const id = this.all.length + 1;

@@ -42,7 +42,7 @@ export interface Grant {
   readonly options: AcquireOptions;
 }
 
-/** A lock that a caller has received. It is `held` while the caller works, whatever its signal says. */
+/** A caller's lock. It is `held` while the caller works, whatever its signal says. */
 export interface Hold extends Grant {
   readonly lock: Lock;
   readonly sinceMicros: number;

@@ -10,7 +10,7 @@ export interface Workload {
   readonly batchOneIn: number;
   /** The databases of the locks. With two, the applications switch between them. */
   readonly databases: readonly number[];
-  /** Begins every key. Some clients have it as their `keyPrefix`, and other callers write it out. */
+  /** Begins every key. Some clients have it as their `keyPrefix`, and others write it out. */
   readonly prefix: string;
 }
 
