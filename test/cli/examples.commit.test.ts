@@ -72,6 +72,8 @@ test.for(['lock', 'get', 'cluster add', 'check', '--lock x'])(
     const { stdout } = await runMain([...path.split(' '), '--help']);
     const [own, connection] = stdout.split('\nConnection options:\n');
     expect(own).toContain('\nOptions:\n');
-    expect(connection?.split('\n\n')[0]?.match(/^ {2}-/gm)).toHaveLength(13);
+    // The commands for a whole server have no --db.
+    const count = /^(cluster|check)/.test(path) ? 12 : 13;
+    expect(connection?.split('\n\n')[0]?.match(/^ {2}-/gm)).toHaveLength(count);
   },
 );

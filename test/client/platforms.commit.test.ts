@@ -38,7 +38,7 @@ describe('the oldest supported Node.js', () => {
     expect(minorNeededBy('writeFileSync(file, text, { flush: true });')).toBe(10);
   });
 
-  test('suffices for every bundled package', () => {
+  test('suffices for every bundled package, except as the manual says', () => {
     const packages: Record<string, { dev?: boolean; engines?: { node?: string } }> = JSON.parse(
       read('package-lock.json'),
     ).packages;
@@ -46,7 +46,9 @@ describe('the oldest supported Node.js', () => {
       const [first = '0'] = /[\d.]+/.exec(engines?.node ?? '') ?? [];
       return !dev && first.localeCompare(`20.${minor}.0`, 'en', { numeric: true }) > 0;
     });
-    expect(tooNew).toEqual([]);
+    // This one needs `require` of an ES module, which the build replaces. Only Yarn 1 minds.
+    expect(tooNew.map(([path]) => path)).toEqual(['node_modules/@exodus/bytes']);
+    expect(read('docs/reference/platforms.md')).toContain('--ignore-engines');
   });
 });
 

@@ -58,7 +58,7 @@ async function linked() {
     accept: () => undefined,
     oldNodes: { findRefusal: () => undefined },
     linkUp: () => undefined,
-    health: { linkDown: () => undefined },
+    linkDown: () => undefined,
     helloOf: () => undefined,
     peers: new Map([[2, peer.address]]),
   } as unknown as Cluster;
