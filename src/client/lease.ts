@@ -56,6 +56,8 @@ export class Lease implements Leftover {
   #isOver = false;
   /** Whether a caller has got the lock, and hasn't tried to hand it over. */
   #isInUse = false;
+  /** Whether a copy of the acquisition has outlasted the grant, so that it may get another one. */
+  #mayBeGrantedAgain = false;
   /** The end of the minimum hold. It is 0 until the grant, so a failed attempt keeps no lock. */
   #keptUntilMs = 0;
   /** The lease has begun or was last extended no earlier than this. */
@@ -89,6 +91,7 @@ export class Lease implements Leftover {
   /** Called when the caller gets the lock. */
   begin({ sentAtMs }: Confirmation): void {
     this.#isInUse = true;
+    this.#mayBeGrantedAgain = this.trace.hasLostCopy || this.trace.links.length > 0;
     this.#renewedMs = sentAtMs;
     this.#keptUntilMs = runtime.nowMs() + this.options.holdMsMin;
   }
@@ -185,7 +188,7 @@ export class Lease implements Leftover {
    * Releases the lease, or lets it expire at the end of its minimum hold. For a generated owner, a
    * release that fails is repeated in the background.
    *
-   * @returns whether the lease was still held; undefined if unknown, because a reply was lost
+   * @returns whether the lease was still held; undefined if a fault has left that unknown
    */
   async release(): Promise<boolean | undefined> {
     const { trace } = this;
@@ -204,8 +207,10 @@ export class Lease implements Leftover {
       // or whose handover has failed.
       const isUnused = !this.#isInUse && trace.links.length === 0;
       if (leftMs <= 0 && isUnused) return await this.releaseIfHeld({ limitMs, sinceMs });
-      if (leftMs <= 0 || leftMs >= limitMs) return await this.#unlock({ limitMs });
-      return await this.#unlock({ limitMs: leftMs }).catch((failure: unknown) => {
+      if (leftMs <= 0) return await this.#unlock({ limitMs });
+      const sendByMs = sinceMs + leftMs;
+      if (leftMs >= limitMs) return await this.#unlock({ limitMs, sendByMs });
+      return await this.#unlock({ limitMs: leftMs, sendByMs }).catch((failure: unknown) => {
         if (!isTemporary(failure)) throw failure;
         return this.releaseIfHeld({ limitMs, sinceMs });
       });
@@ -228,10 +233,9 @@ export class Lease implements Leftover {
     const held = all.filter((ms) => ms !== undefined);
     if (held.length === 0) return undefined;
     // In the background, the next attempt asks again.
-    const limitMs = limit.isBackground ? Math.max(0, ...held) : limit.limitMs;
-    return (
-      (await this.#unlock({ ...limit, limitMs: Math.min(limitMs, limit.limitMs) })) || undefined
-    );
+    const leftMs = limit.isBackground ? Math.max(0, ...held) : limit.limitMs;
+    const [limitMs, sendByMs] = [Math.min(leftMs, limit.limitMs), runtime.nowMs() + leftMs];
+    return (await this.#unlock({ ...limit, limitMs, sendByMs })) || undefined;
   }
 
   /** Returns the time in which a release can still reach the lease; undefined if there is none. */
@@ -265,6 +269,7 @@ export class Lease implements Leftover {
   async #unlock({
     limitMs,
     sinceMs,
+    sendByMs,
     isBackground = false,
   }: TimeLimit): Promise<boolean | undefined> {
     const { names, owner, isOwnerChosen, holdMsMin } = this.options;
@@ -278,6 +283,7 @@ export class Lease implements Leftover {
         key,
         limitMs,
         sinceMs,
+        sendByMs,
         isBackground,
         lane: this.lane,
         spareLane: 'extensions',
@@ -288,7 +294,10 @@ export class Lease implements Leftover {
         trace: this.trace,
       },
     );
-    if (keptMs > 0 ? typeof reply === 'number' : reply === names.length) return true;
+    const wasHeld = keptMs > 0 ? typeof reply === 'number' : reply === names.length;
+    // Suppose that the lease expires, a rival holds the lock, and a delayed copy of the acquisition
+    // then gets it. The release ends that second lease, and its reply says nothing about the first.
+    if (wasHeld) return this.#mayBeGrantedAgain ? undefined : true;
     return isRepeated ? undefined : false;
   }
 }

@@ -552,3 +552,38 @@ test('close sends its releases to a second node if the first one is frozen', asy
   await closed;
   expect(scene.heldKeys).toEqual([]);
 });
+
+test.for([
+  ['freeze', 1_000],
+  ['suspend', 1_000],
+  ['suspend', 6_000],
+] as const)('a queued release is not sent after a %s outlasts %i ms', async ([fault, ttlMs]) => {
+  const { scene, app, other, acquire, stall } = await start(1, { shareCountMax: 3 });
+  const lock = await acquire(app, 'job', { ttlMs });
+  stall(app, 200, 'replies');
+  // The reads fill the connection, so the release stays in the client until their replies arrive.
+  void scene.begin(app, (client) => many(3, (at) => client.get(`other:${at}`)));
+  const submit = vi.spyOn(SimConnection.prototype, 'submit');
+  onTestFinished(() => submit.mockRestore());
+  void scene.begin(app, () => lock.release());
+  await scene.wait(50);
+  app.process[fault](ttlMs + 1_000);
+  await acquire(other, 'job', { waitMs });
+  await scene.wait(5_000);
+  const sent = submit.mock.calls.filter(([words]) => words.includes(lock.owner));
+  expect(new Set(sent.map(([[name]]) => name))).toEqual(new Set(['KGET']));
+});
+
+test('release reports a loss although a delayed acquisition has got the lock again', async () => {
+  const { scene, app, other, acquire, release, stall } = await start(1);
+  const { scheduler } = scene.cluster.world;
+  const deliveryMs = scheduler.nowMs + 6_000;
+  stall(app, 6_000, 'requests');
+  const lock = await acquire(app, 'job', { ttlMs: 1_000 });
+  app.process.freeze(deliveryMs + 200 - scheduler.nowMs);
+  await release(other, await acquire(other, 'job', { waitMs }));
+  await scene.wait(deliveryMs + 100 - scheduler.nowMs);
+  expect(scene.heldKeys).toEqual(['job']);
+  expect(await release(app, lock)).toBe(false);
+  expect(scene.heldKeys).toEqual([]);
+});

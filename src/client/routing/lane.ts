@@ -212,7 +212,7 @@ export class Lane {
       request.triedNodes === undefined
         ? request.isServed
         : request.copies.some((copy) => copy.link.isReplying && copy.link.lane.node === this.node);
-    if (!isServed) link.send(request);
+    if (!isServed) request.sendOn(link);
   }
 
   #open(): void {

@@ -203,7 +203,7 @@ export class Nodes {
     const { isRelease, trace, lane } = request.options;
     if (request.isServed) return;
     const extending = isRelease ? trace?.links.find(({ isReplying }) => isReplying) : undefined;
-    if (extending !== undefined) return extending.send(request);
+    if (extending !== undefined) return request.sendOn(extending);
     // Another caller may have to push the element for which a command waits.
     if (lane === 'blocking') this.#order.leave(request);
     this.#beginPatience(request);

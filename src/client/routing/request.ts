@@ -30,6 +30,11 @@ export interface RequestOptions {
    * Thousands of them may be ahead of it, and a busy server must not look like one that has failed.
    */
   readonly busyEndMs?: number | undefined;
+  /**
+   * After this time, the request times out instead of being sent. The timer of `limitMs` can't
+   * ensure that, because it is late after the process was stopped or the machine was suspended.
+   */
+  readonly sendByMs?: number | undefined;
   /** The default is `main`. */
   readonly lane?: LaneName | undefined;
   /** The lane to use if `lane` can't connect to a node that works. */
@@ -59,7 +64,7 @@ export interface RequestOptions {
   readonly wait?: QueueWish | undefined;
 }
 
-export type TimeLimit = Pick<RequestOptions, 'limitMs' | 'sinceMs' | 'isBackground'>;
+export type TimeLimit = Pick<RequestOptions, 'limitMs' | 'sinceMs' | 'sendByMs' | 'isBackground'>;
 
 /** Lets `KLOCK` or `KMLOCK` join the server's queue if the lock is taken. */
 export interface QueueWish {
@@ -161,12 +166,16 @@ export class PendingRequest {
   /** Replaces the time limit. It counts from now. */
   limitTo(ms: number): void {
     this.#limitTimer?.cancel();
-    // If the process was suspended, the reply may already be in the socket: read it first. Timers
-    // can be a millisecond early.
-    const timeOut = (): void =>
-      runtime.afterPoll(() => this.isSettled || this.#host.onTimeout(this));
-    this.#limitTimer = runtime.afterMockable(Math.max(0, Math.ceil(ms)) + 1, timeOut);
+    // Timers can be a millisecond early.
+    this.#limitTimer = runtime.afterMockable(Math.max(0, Math.ceil(ms)) + 1, () => this.#timeOut());
     if (this.options.isBackground) this.#limitTimer.unref();
+  }
+
+  /** Sends a copy, unless `sendByMs` has passed. */
+  sendOn(link: Link): void {
+    const { sendByMs } = this.options;
+    if (sendByMs !== undefined && runtime.nowMs() > sendByMs) this.#timeOut();
+    else link.send(this);
   }
 
   addCopy(copy: Copy): void {
@@ -219,6 +228,11 @@ export class PendingRequest {
     if (this.isSettled) return;
     this.#reject(failure);
     this.#settle(link);
+  }
+
+  /** If the process was suspended, the reply may already be in the socket: reads it first. */
+  #timeOut(): void {
+    runtime.afterPoll(() => this.isSettled || this.#host.onTimeout(this));
   }
 
   #settle(link: Link | undefined): void {

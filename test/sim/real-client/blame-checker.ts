@@ -40,7 +40,7 @@ export class BlameChecker {
   readonly #sent: SentRequest[] = [];
   /** A handover that fails releases the lock, so its caller can't outlive the lease. */
   readonly #handingOver = new Set<Hold>();
-  readonly #due: Ended[] = [];
+  readonly #due: (Ended & { readonly wasGrantedAgain: boolean })[] = [];
   readonly #blamedOwners = new Set<string>();
 
   constructor(options: BlameCheckerOptions) {
@@ -87,7 +87,8 @@ export class BlameChecker {
     const ended = this.#overlapping.get(hold);
     if (ended === undefined) return;
     const grantedAtMicros = this.#grantedAtMicros.get(ended.owner) ?? 0;
-    if (this.#options.wasFlawlessSince(grantedAtMicros)) this.#due.push(ended);
+    if (!this.#options.wasFlawlessSince(grantedAtMicros)) return;
+    this.#due.push({ ...ended, wasGrantedAgain: grantedAtMicros >= ended.atMicros });
   }
 
   noted({ finding, update, ...named }: Note): void {
@@ -130,9 +131,12 @@ export class BlameChecker {
   }
 
   finish(): void {
-    for (const { key, owner } of this.#due) {
+    for (const { key, owner, wasGrantedAgain } of this.#due) {
       const invariant = 'the doctor blames a holder that has outlived its lease';
-      check(this.#blamedOwners.has(owner), invariant, () => `${owner} on ${key}`);
+      const isBlamed = this.#blamedOwners.has(owner);
+      // A delayed copy of the acquisition has begun a second lease, which the release ends in time.
+      if (!isBlamed && wasGrantedAgain) this.#options.excuses.unblamedAfterSecondGrant += 1;
+      else check(isBlamed, invariant, () => `${owner} on ${key}`);
     }
   }
 }

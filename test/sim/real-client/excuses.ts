@@ -23,6 +23,8 @@ const allowances = {
   /** The doctor has blamed a caller for the delay of a fault. */
   callersBlamedForNetwork: ['callerLocks', 0.01],
   callersBlamedUnaware: ['callerLocks', 0.005],
+  /** The doctor has missed a holder that outlived its lease. */
+  unblamedAfterSecondGrant: ['callerLocks', 0.002],
   /** A caller in the queue was overtaken. */
   passedWithoutPlace: ['callersQueued', 0.05],
   passedWhileSilent: ['callersQueued', 0.05],
