@@ -113,6 +113,7 @@ test('the JavaScript example runs, and loads no code of the server', async () =>
     'base/churn-map.js',
     'base/error-kind.js',
     'base/errors.js',
+    'base/force-reason.js',
     'base/limits.js',
     'base/lossless-text.js',
     'base/minimum-hold.js',
