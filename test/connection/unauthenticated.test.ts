@@ -136,6 +136,20 @@ describe('a wrong password', () => {
     );
   });
 
+  test("is refused after a second, well within the manual's shortest timeout", async () => {
+    const server = new TestServer({ password });
+    for (let count = 1; count <= 20; count += 1) server.connect().send('AUTH a\r\n');
+    const worker = server.connect();
+    while (!server.events.includes('wrong password 20')) await turn();
+    worker.send('AUTH outdated\r\n');
+    while (!server.events.includes('wrong password 21')) await turn();
+    vi.advanceTimersByTime(999);
+    for (let done = 0; done < 5; done += 1) await turn();
+    expect(worker.received).toBe('');
+    vi.advanceTimersByTime(500);
+    expect(await worker.read(WRONGPASS)).toBe(WRONGPASS);
+  });
+
   test('also counts as a failed login if it is sent with HELLO', async () => {
     const server = new TestServer({ password });
     server.connect().send('HELLO 3 AUTH default a\r\n');
