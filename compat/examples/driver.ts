@@ -12,7 +12,14 @@ import type { Form } from './forms.ts';
  *   finish   the job returns
  *   cancel   cancels the caller, whether it waits or holds
  *
- * A job prints `lost` when its loss signal wakes it. `ended` follows the release.
+ * A job prints `lost` when its loss signal wakes it. `ended` follows the release. A job that is
+ * held with `cleanUpMs` keeps working for that long after a `cancel`, and only then returns.
+ *
+ * Two lines concern the whole `Locks`. They have ids of their own, and must not block the input:
+ *
+ *   close    closes it, and prints `closed` when that has returned
+ *   count    prints `count` with `running`, the number of threads, tasks or goroutines that the
+ *            file has started and that still run
  */
 
 export interface Settings {
@@ -26,7 +33,14 @@ export interface Settings {
   readonly protocol?: 2 | 3;
 }
 
+export interface Times {
+  readonly ttlMs: number;
+  readonly waitMs: number;
+  readonly cleanUpMs?: number;
+}
+
 export interface Ending {
+  /** `timeout` means that the lock was taken. An outage and a closed `Locks` are errors. */
   readonly outcome: 'ok' | 'timeout' | 'cancelled' | 'lost' | 'error';
   readonly detail?: string;
 }
@@ -40,6 +54,8 @@ type Message = { readonly id: number } & (
   | { readonly event: 'ready' }
   | { readonly event: 'held'; readonly token: number }
   | { readonly event: 'lost' }
+  | { readonly event: 'closed' }
+  | { readonly event: 'count'; readonly running: number }
   | ({ readonly event: 'write' } & Write)
   | ({ readonly event: 'ended' } & Ending)
 );
@@ -51,20 +67,22 @@ export class Driver {
   readonly #exited: Promise<unknown>;
   readonly #ready = new Slot<undefined>();
   readonly #callers = new Map<number, Caller>();
+  readonly #questions = new Map<number, Slot<Message>>();
   #lastId = 0;
   #errors = '';
 
-  static async start(form: Form, settings: Settings): Promise<Driver> {
-    const driver = new Driver(form, settings);
+  static async start(form: Form, settings: Settings, env: NodeJS.ProcessEnv = {}): Promise<Driver> {
+    const driver = new Driver(form, settings, env);
     await Promise.race([driver.#ready.promise, driver.#exited]);
     if (driver.#child.exitCode !== null) throw new Error(`the driver exited: ${driver.errors}`);
     return driver;
   }
 
-  private constructor({ form, command: [program = '', ...args] }: Form, settings: Settings) {
+  private constructor({ form, command }: Form, settings: Settings, env: NodeJS.ProcessEnv) {
+    const [program = '', ...args] = command;
     this.settings = settings;
     const json = JSON.stringify({ form, host: '127.0.0.1', ...settings });
-    this.#child = spawn(program, [...args, json]);
+    this.#child = spawn(program, [...args, json], { env: { ...process.env, ...env } });
     this.#exited = once(this.#child, 'close').then(() => {
       const detail = `the driver exited: ${this.errors}`;
       for (const [id] of this.#callers) {
@@ -83,7 +101,7 @@ export class Driver {
     return this.#errors;
   }
 
-  hold(name: string, times: { readonly ttlMs: number; readonly waitMs: number }): Caller {
+  hold(name: string, times: Times): Caller {
     this.#lastId += 1;
     const id = this.#lastId;
     const send = (fields: object): void =>
@@ -92,6 +110,17 @@ export class Driver {
     this.#callers.set(id, caller);
     send({ op: 'hold', name, ...times });
     return caller;
+  }
+
+  /** Closes the `Locks`. The process continues. */
+  async close(): Promise<void> {
+    await this.#ask('close');
+  }
+
+  /** Returns how many threads, tasks or goroutines of the file still run. */
+  async countRunning(): Promise<number | undefined> {
+    const reply = await this.#ask('count');
+    return reply.event === 'count' ? reply.running : undefined;
   }
 
   signal(name: 'SIGSTOP' | 'SIGCONT'): void {
@@ -103,8 +132,17 @@ export class Driver {
     await this.#exited;
   }
 
+  #ask(op: 'close' | 'count'): Promise<Message> {
+    this.#lastId += 1;
+    const reply = new Slot<Message>();
+    this.#questions.set(this.#lastId, reply);
+    this.#child.stdin.write(`${JSON.stringify({ id: this.#lastId, op })}\n`);
+    return reply.promise;
+  }
+
   #receive(message: Message): void {
     if (message.event === 'ready') return this.#ready.fill(undefined);
+    this.#questions.get(message.id)?.fill(message);
     this.#callers.get(message.id)?.receive(message);
     if (message.event === 'ended') this.#callers.delete(message.id);
   }
