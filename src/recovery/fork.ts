@@ -73,7 +73,7 @@ export async function leapIfForked(
   };
 }
 
-/** Tells the loaded partitions about a leap that they have yet to commit. */
+/** Informs the loaded partitions of a leap that they have yet to commit. */
 export function passLeap(leap: PendingLeap, partitions: readonly Partition[], store: Store): void {
   if (store.identity.peers.size > 1) {
     // The other nodes may have the leases, so `OldVoters` decides on a recovery period.

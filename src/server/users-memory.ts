@@ -31,7 +31,7 @@ const NO_LINE: Line = { rules: '', logins: [], version: missingVersion };
 
 /**
  * Remembers the `requirepass` of the last start, and each user's last line in the ACL file that
- * matched the cluster. Only that tells a file that the operator has changed from an outdated one.
+ * matched the cluster. Only that distinguishes an edited file from an outdated one.
  */
 export class UsersMemory {
   readonly #path: string;

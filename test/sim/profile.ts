@@ -520,3 +520,8 @@ function fits(kind: FaultKind, nodeCount: number): boolean {
       return true;
   }
 }
+
+/** In production, a lock command takes too few steps to read the clock, so it can't time out. */
+export function abortsDryRuns({ knobs }: Profile): boolean {
+  return knobs.stepsPerClockRead < 10_000;
+}

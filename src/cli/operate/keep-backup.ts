@@ -39,7 +39,7 @@ export async function keepOtherBackup({
   }
 }
 
-/** Returns the line that tells the operator about the result of `keepOtherBackup`, or ''. */
+/** Returns the line that reports the result of `keepOtherBackup`, or ''. */
 export function describeKept(kept: string | undefined): string {
   if (kept === undefined) return '';
   return `\nThe previous file is a backup of another cluster, and was kept as ${kept}`;

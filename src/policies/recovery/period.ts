@@ -13,7 +13,7 @@ import { longestAcquisitionMs } from './acquisitions.ts';
  * before the recovery, and the clients of one lock ask for the same time to live. So a new lease is
  * safe once the time to live that its request asks for has passed since the recovery.
  *
- * `restore` writes the period's record into the new data. In all other cases, the node tells its
+ * `restore` writes the period's record into the new data. In all other cases, the node informs its
  * partitions that leases may be lost (`recovery/fork.ts`, `cluster/old-voters.ts`), and their
  * leaders write the record before they run a command.
  */

@@ -105,6 +105,7 @@ describe('negative control:', () => {
     const checker = new BlameChecker({
       scheduler,
       excuses,
+      abortsDryRuns: false,
       wasFlawlessSince: yes,
       wasSparedSince: yes,
     });
@@ -122,7 +123,7 @@ describe('negative control:', () => {
     const clock = { nowMicros: 0 };
     const calm = () => isCalm;
     const options = { scheduler: clock, excuses, wasFlawlessSince: calm, wasSparedSince: calm };
-    const checker = new BlameChecker(options);
+    const checker = new BlameChecker({ ...options, abortsDryRuns: false });
     const update = { token: 1, grant: 'w1' };
     checker.ending(grantOf(owner, 1) as never);
     checker.sent({ args: ['KUNLOCK', 'job', owner], sentAtMicros, settledAtMicros: 3e6 } as never);

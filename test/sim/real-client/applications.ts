@@ -7,6 +7,7 @@ import type { Place } from '../checkers/finding-checker.ts';
 import { findNote } from '../checkers/guard-checker.ts';
 import { check } from '../checkers/violation.ts';
 import type { ClientPort } from '../clients/sim-client.ts';
+import { abortsDryRuns } from '../profile.ts';
 import { hostOf } from '../world/sim-transport.ts';
 import type { World } from '../world/world.ts';
 import { AppProcess, type AppProcessOptions } from './app-process.ts';
@@ -92,6 +93,7 @@ export class Applications {
     const blame = new BlameChecker({
       excuses,
       scheduler,
+      abortsDryRuns: abortsDryRuns(world.profile),
       wasFlawlessSince: (sinceMicros) => health.wasFlawlessSince(sinceMicros),
       wasSparedSince: (owner, sinceMicros) =>
         this.faults.hasSparedSince(owner.split(':')[0] ?? '', sinceMicros),

@@ -10,6 +10,8 @@ import { type Hold, placeOf } from './hold-checker.ts';
 export interface BlameCheckerOptions {
   readonly scheduler: Pick<Scheduler, 'nowMicros'>;
   readonly excuses: ExcuseCounts;
+  /** Whether the seed reads the clock so often that the dry run of a KMUNLOCK may time out. */
+  readonly abortsDryRuns: boolean;
   /** Returns whether the cluster has had no fault since then. */
   readonly wasFlawlessSince: (sinceMicros: number) => boolean;
   /** Returns whether the application of this owner has had no fault since then. */
@@ -85,7 +87,7 @@ export class BlameChecker {
   /** The doctor has seen the release. After a fault in the lease, it may assume a delay. */
   released(hold: Hold): void {
     const ended = this.#overlapping.get(hold);
-    if (ended === undefined) return;
+    if (ended === undefined || (this.#options.abortsDryRuns && hold.names.length > 1)) return;
     const grantedAtMicros = this.#grantedAtMicros.get(ended.owner) ?? 0;
     if (!this.#options.wasFlawlessSince(grantedAtMicros)) return;
     this.#due.push({ ...ended, wasGrantedAgain: grantedAtMicros >= ended.atMicros });

@@ -51,7 +51,7 @@ import {
   sharedKey,
 } from '../clients/sim-client.ts';
 import { type OtherClient, otherClients } from '../clients/traffic.ts';
-import { drawProfile, type Profile, type ProfileOptions } from '../profile.ts';
+import { abortsDryRuns, drawProfile, type Profile, type ProfileOptions } from '../profile.ts';
 import { Applications } from '../real-client/applications.ts';
 import { SickParts } from '../scenarios/sick-parts.ts';
 import { Nemesis } from './nemesis.ts';
@@ -186,7 +186,7 @@ export class World {
       book,
       tickMs: profile.tickMs,
       isGuarded: profile.isGuarded,
-      abortsDryRuns: profile.knobs.stepsPerClockRead < 10_000,
+      abortsDryRuns: abortsDryRuns(profile),
       wasFlawlessSince: (sinceMicros) => this.health.wasFlawlessSince(sinceMicros),
     });
     this.findings = new FindingChecker({
