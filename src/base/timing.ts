@@ -13,6 +13,13 @@ export const timing = {
   expiryDelayMsMax: 3_000,
   /** A longer gap between two turns is a pause of the process, and counts only as this long. */
   pauseMs: 300,
+  /**
+   * After a pause of `longPauseMs`, a command is late once it has waited this long. RedLock.net
+   * gives up after a second, and leaves its connection open.
+   */
+  lateMs: 900,
+  /** Overload and throttling cause shorter gaps between two turns, and must cause no error. */
+  longPauseMs: 600,
   /** Ticks between checks of whether log time must advance in an idle partition. */
   timeEntryTicks: 20,
   /** Partition 0 of a cluster appends an entry at every so many of these checks. */

@@ -195,8 +195,11 @@ export class Checker {
     if (owner.group.isBalanced) owner.deliveries.splice(owner.deliveries.indexOf(delivery), 1);
     // A paused node can't date what it reads, so it counts from its last tick before the pause.
     const { startMs = 0, endMs = -Infinity } = this.#network.pauses.get(wire.nodeId) ?? {};
-    const sinceMs = arrivalMs < endMs + settlingMs ? Math.min(startMs, arrivalMs) : arrivalMs;
-    const isOverdue = this.#nowMs() - sinceMs + 2 * timing.tickMs > limits.leaderWaitMs;
+    const wasPaused = arrivalMs < endMs + settlingMs;
+    const sinceMs = wasPaused ? Math.min(startMs, arrivalMs) : arrivalMs;
+    const isLong = wasPaused && endMs - startMs + 2 * timing.tickMs > timing.longPauseMs;
+    const limitMs = isLong ? timing.lateMs : limits.leaderWaitMs;
+    const isOverdue = this.#nowMs() - sinceMs + 2 * timing.tickMs > limitMs;
     if (!isHeard || isOverdue) return;
     this.#report('early LATE', owner, `${intent.op} of ${owner.name} arrived at ${arrivalMs}`);
   }

@@ -130,7 +130,7 @@ export class DelayStory extends Story<LockStyle> {
     const closes = !timeline.prng.oneIn(3);
     const timeoutMs = closes
       ? timeline.prng.pick([350, 500, 1_000, 3_000])
-      : limits.leaderWaitMs + timeline.prng.between(50, 1_000);
+      : this.findSafeTimeoutMs() + timeline.prng.pick([0, timeline.prng.below(4_000)]);
     const isAnswered = await Promise.race([
       this.send(this.#wire, commands).then(() => true),
       timeline.sleep(timeoutMs).then(() => false),

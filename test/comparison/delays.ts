@@ -110,7 +110,7 @@ function planDelay(network: Network): Delay {
   const kinds = ['frozen follower', 'frozen leader', 'stalled link'] as const;
   const kind = servers.stall === undefined ? 'frozen leader' : prng.pick(kinds);
   const nodeId = kind === 'frozen leader' ? leaderId : prng.pick(followerIds);
-  const lengthsMs = kind === 'stalled link' ? [700, 1_300, 1_300, 2_500] : [700, 2_500, 6_000];
+  const lengthsMs = kind === 'stalled link' ? [700, 1_300, 1_300, 2_500] : [700, 1_000, 2_500];
   const ms = prng.pick([...lengthsMs, 6_000]) + prng.below(600);
   timeline.after(preludeMs, () => {
     if (kind === 'stalled link') stall(network, [nodeId, leaderId], ms);

@@ -1,4 +1,3 @@
-import { limits } from '../../src/base/limits.ts';
 import { timing } from '../../src/base/timing.ts';
 import type { Command } from './lock-styles.ts';
 import { Wire } from './network.ts';
@@ -141,7 +140,7 @@ export class PoolStory extends Story<PoolStyle> {
     await this.#holdUntilFault(1);
     const closes = network.timeline.prng.oneIn(2);
     await this.#call(this.#release(thread), {
-      ms: closes ? 500 : limits.leaderWaitMs + 100,
+      ms: closes ? 500 : this.findSafeTimeoutMs(),
       closes,
     });
     await this.insist([this.#release(thread)]);

@@ -1,4 +1,3 @@
-import { limits } from '../../src/base/limits.ts';
 import type { Command } from './lock-styles.ts';
 import { Wire } from './network.ts';
 import { stringScripts } from './scripts.ts';
@@ -77,7 +76,7 @@ export class StaleStory extends Story<StalePlot> {
     const { timeline } = this.options.network;
     return Promise.race([
       this.send(this.#releaseWire, [this.#release(worker)]).then(() => false),
-      timeline.sleep(limits.leaderWaitMs + timeline.prng.between(50, 1_000)).then(() => true),
+      timeline.sleep(this.findSafeTimeoutMs() + timeline.prng.below(1_000)).then(() => true),
     ]);
   }
 

@@ -1,4 +1,5 @@
 import { limits } from '../../src/base/limits.ts';
+import { timing } from '../../src/base/timing.ts';
 import { settlingMs, type Violation } from './checker.ts';
 import type { Command } from './lock-styles.ts';
 import { type Network, Wire } from './network.ts';
@@ -49,7 +50,12 @@ export abstract class Story<Style extends { readonly name: string }> {
     const { delay } = this.options;
     // A paused node can't date what it reads, so it counts from the start of its pause.
     const wasKept = delay.kind !== 'stalled link' && sentMs < delay.endMs + settlingMs;
-    return wasKept && delay.endMs + settlingMs - delay.startMs > limits.leaderWaitMs;
+    return wasKept && delay.endMs + settlingMs - delay.startMs > timing.lateMs;
+  }
+
+  /** Returns how long a program must wait for a reply if it then leaves its connection open. */
+  protected findSafeTimeoutMs(): number {
+    return this.options.delay.kind === 'stalled link' ? limits.leaderWaitMs + 50 : 1_000;
   }
 
   /** A node that runs, but is cut off, gives up on a command at its deadline. */

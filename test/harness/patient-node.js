@@ -27,6 +27,8 @@ const usualTicks = timing.electionTimeoutTicks;
 const isRelease = 'diskStallTicks' in timing;
 const disk = isRelease ? { diskStallTicks: 300 } : { diskStallMs: 15_000, diskSlowMs: 15_000 };
 change(timing, { electionTimeoutTicks: 100, ...disk });
+// In earlier releases, `leaderWaitMs` is this limit too.
+if ('lateMs' in timing) timing.lateMs = 25_000;
 
 // A replica that knows no leader, as in a new cluster, starts an election after the usual time.
 const { Raft } = await load('raft/raft.js');

@@ -80,7 +80,7 @@ function trusting(name: string, plot: string): Mutant {
 }
 
 const hangUp = 'share.hasHungUp';
-const overdue = 'ageMs > limits.leaderWaitMs &&';
+const overdue = 'ageMs > timing.lateMs &&';
 
 /** Mutants for each clause of the rule for late commands. */
 export const lateMutants: readonly Mutant[] = [
@@ -89,10 +89,15 @@ export const lateMutants: readonly Mutant[] = [
     from: hangUp,
     to: 'false',
   }),
-  compared('long-pause-ignored', 'a command is not late after a pause of over four seconds', 1, {
+  compared('long-pause-ignored', 'a command is not late after a long pause', 1, {
     file: pauses,
     from: overdue,
     to: 'false &&',
+  }),
+  compared('late-after-four-seconds', 'a pause counts only as late as a wait for a leader', 1, {
+    file: pauses,
+    from: overdue,
+    to: 'ageMs > limits.leaderWaitMs &&',
   }),
   compared(
     'short-pause-is-late',

@@ -249,8 +249,7 @@ function testedIn({ faults, memberChanges }: RunCounts, profile: Profile): Set<I
   }
   if (memberChanges === 0) tested.delete('membership changes complete');
   // A single node never drops a late command.
-  if (profile.nodeCount === 1)
-    tested.delete('a client that waits gets no LATE within four seconds');
+  if (profile.nodeCount === 1) tested.delete('a client that waits gets no early LATE');
   return tested;
 }
 

@@ -4,11 +4,10 @@ import type { Delay } from './delay.ts';
 
 const pauseMicros = 1_000 * timing.pauseMs;
 
-/**
- * Only after such a pause is a command late while its client waits. Settling and an election take
- * up to a second more. Overload and throttling can keep a command as long, but must cause no error.
- */
-const longPauseMicros = 1_000 * (limits.leaderWaitMs - 1_000);
+const longPauseMicros = 1_000 * timing.longPauseMs;
+
+/** A failover must cause no error, so a wait for a leader counts only near a command's deadline. */
+const longStallMs = limits.leaderWaitMs - 1_000;
 
 /**
  * Ends the settling during a flood of new connections. However slow the node is, it accepts at
@@ -50,8 +49,8 @@ type LongPause =
 
 /**
  * Finds the requests that are *late*: their client has hung up while a node delayed them, or this
- * node was paused and has kept them for longer than a client has to wait for a reply. The client
- * may have continued through another node since (design/forwarding.md).
+ * node was paused or without a leader, and has kept them for longer than some clients wait. The
+ * client may have continued through another node since (design/forwarding.md).
  *
  * After a pause of the process, the node reads a connection's requests before it sees the end of
  * its input. So it *settles* first: requests wait until it has accepted and read everything that
@@ -63,6 +62,7 @@ export class Pauses {
   isStalled = false;
   #settling: Settling = { kind: 'settled' };
   #longPause: LongPause = { kind: 'none' };
+  #longStallEndMs = Number.NEGATIVE_INFINITY;
   /** When the node has started, last ticked or noticed a pause; undefined on a single node. */
   #awakeMicros: number | undefined;
   /** The requests that were read until then have waited long enough; undefined if none has. */
@@ -91,11 +91,11 @@ export class Pauses {
 
   /**
    * A node without a leader doesn't read the rest of a long pipeline either, and only the commands
-   * that it has read have a deadline. So a long stall counts like a long pause.
+   * that it has read have a deadline. So the others become late instead.
    */
   noteStall(stalledMs: number, nowMs: number): void {
     this.isStalled = stalledMs > timing.pauseMs;
-    if (1_000 * stalledMs > longPauseMicros) this.#longPause = { kind: 'over', endMs: nowMs };
+    if (stalledMs > longStallMs) this.#longStallEndMs = nowMs;
   }
 
   isSettling(nowMicros: number): boolean {
@@ -120,7 +120,8 @@ export class Pauses {
     // Work that no client has sent, such as the end of a watch, is never late.
     if (!('caller' in request.work)) return;
     if (share.hasHungUp) return delay.markLate(true);
-    if (ageMs > limits.leaderWaitMs && this.#hasLongPauseAfter(earliestMs)) delay.markLate(false);
+    if (ageMs > timing.lateMs && this.#hasLongPauseAfter(earliestMs)) delay.markLate(false);
+    if (ageMs > limits.leaderWaitMs && earliestMs < this.#longStallEndMs) delay.markLate(false);
   }
 
   #hasLongPauseAfter(ms: number): boolean {

@@ -60,9 +60,9 @@ describe.each(Object.keys(faults))('after %s', (fault) => {
     expect(replies).not.toEqual(['waits']);
   });
 
-  test('a client that waits gets no error, although its key was written', () => {
+  test('a client that waits gets LATE only from a node that has paused', () => {
     const steps = { before: [setNx], delayed: ['DEL k'], meanwhile: ['SET k b'], hangsUp: false };
-    expect(delay(fault, steps).replies).toEqual([1]);
+    expect(delay(fault, steps).replies).toEqual([fault.includes('frozen') ? LATE : 1]);
   });
 
   test('a transaction changes nothing at all', () => {
@@ -144,11 +144,8 @@ describe.each(['a frozen follower', 'a frozen leader'])(
   (fault) => {
     const steps = { before: [setNx], meanwhile: ['SET k b'], hangsUp: false };
 
-    test.each([
-      [3_500, 1],
-      [4_500, LATE],
-    ])('a command that has waited for %i ms gets %s', (ms, reply) => {
-      expect(delay(fault, { ...steps, delayed: ['DEL k'], ms }).replies).toEqual([reply]);
+    test.each([1_000, 4_500])('a command that has waited for %i ms gets LATE', (ms) => {
+      expect(delay(fault, { ...steps, delayed: ['DEL k'], ms }).replies).toEqual([LATE]);
     });
 
     test('a read and a wait get their usual replies', () => {
@@ -317,7 +314,7 @@ test('a throttled node gives no error to a client that waits, however long that 
   const clients = Array.from({ length: 12 }, () => cluster.node(3).open());
   const answers = clients.map((client) => {
     cluster.run(50).freeze(3);
-    cluster.run(2_000);
+    cluster.run(500);
     ask('SET k other');
     return cluster.resume(3, () => client.say('SET k v'));
   });
@@ -331,7 +328,7 @@ test('a node that runs for one tick after each pause gets all its commands throu
   ask('GET k', 3);
   const answers = clients.map((client, at) => {
     cluster.freeze(3);
-    cluster.run(350 + 400 * (at % 2));
+    cluster.run(350 + 150 * (at % 2));
     const answer = cluster.resume(3, () => client.say('SET k v'));
     cluster.run(50);
     return answer;

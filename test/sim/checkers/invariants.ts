@@ -151,7 +151,7 @@ export const generalInvariants = [
   'a late removal overtakes no other late command',
   'a late unlock applies while its thread has an older hold',
   'a client that hung up gets no free lock',
-  'a client that waits gets no LATE within four seconds',
+  'a client that waits gets no early LATE',
   'a counter never gets LATE',
   'a counter keeps its expiry',
 

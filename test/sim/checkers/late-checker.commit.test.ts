@@ -16,7 +16,7 @@ import { type Journey, LateChecker } from './late-checker.ts';
 
 const LATE = error('LATE the command was delayed');
 const overwrites = 'a late command never overwrites a newer write';
-const waits = 'a client that waits gets no LATE within four seconds';
+const waits = 'a client that waits gets no early LATE';
 
 interface Times {
   readonly sentMs: number;
@@ -130,17 +130,18 @@ describe('LateChecker', () => {
     ['its client hung up during a pause', [{ hungUpMs: 500, pauseMs: [0, 1_000] }, 1_000]],
     ['its client hung up before its node passed it on', [{ hungUpMs: 500 }, 902, [900, 901]]],
     ['its client hung up while a link stalled', [{ hungUpMs: 500 }, 901, [1, 900]]],
-    ['its node was paused for five seconds', [{ pauseMs: [0, 5_000] }, 5_000]],
+    ['its node was paused for 1.2 s', [{ pauseMs: [0, 1_200] }, 1_200]],
     ['the leader was paused for five seconds', [{}, 5_000, [1, 5_000]]],
   ])('negative control: rejects an overtaken write if %s', (_, args) => {
     expect(() => overtake(...args)).toThrow(overwrites);
   });
 
   test.each<[string, Parameters<typeof overtake>]>([
-    ['its client waits during a pause of three seconds', [{ pauseMs: [0, 3_000] }, 3_000]],
+    ['its client waits during a pause of 800 ms', [{ pauseMs: [0, 800] }, 800]],
+    ['its client waits while the leader is paused for three seconds', [{}, 3_000, [1, 3_000]]],
     ['its client hung up after a healthy link had taken it', [{ hungUpMs: 500 }, 900, [1, 2]]],
     ['a stall ended while the last roll call was recent', [{ hungUpMs: 690 }, 701, [300, 700]]],
-    ['its client hung up after it ran', [{ hungUpMs: 1_001, pauseMs: [0, 1_000] }, 1_000]],
+    ['its client hung up after it ran', [{ hungUpMs: 801, pauseMs: [0, 800] }, 800]],
   ])('accepts an overtaken write if %s', (_, args) => {
     expect(() => overtake(...args)).not.toThrow();
   });
@@ -288,12 +289,14 @@ describe('LateChecker', () => {
     expect(() => flush(6_000).reply(6_001, reply)).toThrow(waits);
   });
 
-  test('a client that waits may get LATE only four seconds after its delay began', () => {
+  test('a client that waits may get LATE only after 4 s, or 0.9 s with a long pause', () => {
     const { send, follower } = start();
     follower.lags = true;
     send({ sentMs: 0 }).run(1);
     expect(() => send({ sentMs: 4_900, pauseMs: [0, 5_000] }).reply(5_100)).not.toThrow();
-    expect(() => send({ sentMs: 0, pauseMs: [0, 3_000] }).reply(3_100)).toThrow(waits);
+    expect(() => send({ sentMs: 0, pauseMs: [0, 800] }).reply(950)).not.toThrow();
+    expect(() => send({ sentMs: 0, pauseMs: [0, 650] }).reply(750)).toThrow(waits);
+    expect(() => send({ sentMs: 0, pauseMs: [0, 400] }).reply(3_100)).toThrow(waits);
     expect(() => send({ sentMs: 6_000, pauseMs: [0, 5_000] }).reply(6_001)).toThrow(waits);
     expect(() => send({ sentMs: 0 }).reply(3_800)).toThrow(waits);
     expect(() => send({ sentMs: 0 }).reply(4_100)).not.toThrow();

@@ -104,6 +104,7 @@ interface PartitionCounts {
 
 const pauseMicros = 1_000 * timing.pauseMs;
 const deadlineMicros = 1_000 * limits.leaderWaitMs;
+const lateMicros = 1_000 * timing.lateMs;
 /** Covers the length of a turn, in which a node doesn't read its sockets. */
 const turnMicros = 5_000;
 /** After a pause, a node needs this many ticks until it has read everything. */
@@ -260,7 +261,7 @@ export class LateChecker {
     const isLate = reportsDelay(journey.args, reply);
     if (!isLate && nowMicros - journey.arrivesAtMicros <= pauseMicros) return;
     if (this.#mayBeOverdue(journey, nowMicros)) return;
-    check(!isLate, 'a client that waits gets no LATE within four seconds', () => {
+    check(!isLate, 'a client that waits gets no early LATE', () => {
       const waitedMs = Math.round((nowMicros - journey.arrivesAtMicros) / 1_000);
       return `${journey.args.join(' ')} got it after ${waitedMs} ms`;
     });
@@ -426,8 +427,14 @@ export class LateChecker {
   /** Returns whether a node may regard a request as late although its client waits. */
   #mayBeOverdue(journey: Journey, nowMicros: number): boolean {
     const { tickMs, drift } = this.#options.profile;
-    const keptMicros = nowMicros - this.#findEarliestDate(journey) + 1_000 * tickMs;
-    return keptMicros * (1 + drift) + 10 * turnMicros > deadlineMicros;
+    const mayExceed = (micros: number, limitMicros: number): boolean =>
+      (micros + 1_000 * tickMs) * (1 + drift) + 10 * turnMicros > limitMicros;
+    const dateMicros = this.#findEarliestDate(journey);
+    const wasPaused = journey.pauses.some(
+      ({ fromMicros, untilMicros }) =>
+        untilMicros > dateMicros && mayExceed(untilMicros - fromMicros, 1_000 * timing.longPauseMs),
+    );
+    return mayExceed(nowMicros - dateMicros, wasPaused ? lateMicros : deadlineMicros);
   }
 
   /**
@@ -482,7 +489,8 @@ export class LateChecker {
     const isDelayed = exceeds(judgedAtMicros - arrivesAtMicros - unnoticedMicros, pauseMicros);
     const hasHungUp = hungUpAtMicros + turnMicros <= judgedAtMicros;
     if (hasHungUp && (isDelayed || isStalled)) return 'hang-up';
-    return exceeds(Math.max(linkMicros, ...keptMicros), deadlineMicros) ? 'long pause' : undefined;
+    const wasPaused = keptMicros.some((kept) => exceeds(kept, lateMicros));
+    return wasPaused || exceeds(linkMicros, deadlineMicros) ? 'long pause' : undefined;
   }
 
   /** Returns the arrival of a request, or the start of the pauses in a row that have kept it. */

@@ -1,4 +1,3 @@
-import { limits } from '../../../src/base/limits.ts';
 import { isLateReply } from '../checkers/late-checker.ts';
 import { check } from '../checkers/violation.ts';
 import { ClientConnection } from './client-connection.ts';
@@ -58,6 +57,8 @@ type Write = Omit<LateWrite, 'id'>;
 const firstPlace = 100;
 const thinkMicrosMax = 8_000_000;
 const timeoutsMicros = [600_000, 1_500_000, 5_000_000];
+/** These make a write late while its client waits. Few random pauses are as near to the limit. */
+const longPausesMs = [1_000, 1_300, 5_000];
 
 /**
  * A pool with two connections to one node, which is delayed in each round. A round plays several
@@ -118,8 +119,7 @@ export class LateLockClient {
     const { prng, delay } = this.#options;
     const [first, second, elsewhere] = [this.#first, this.#second, this.#elsewhere];
     if (first.nodeId === undefined) return;
-    // Few random delays are long enough to make a write late while its client waits.
-    delay(first.nodeId, prng.oneIn(3) ? limits.leaderWaitMs + 1_000 : undefined);
+    delay(first.nodeId, prng.oneIn(3) ? prng.pick(longPausesMs) : undefined);
     const hasTimeouts = prng.oneIn(2);
     this.#count(first);
     this.#write(first, writesOf(races, 'first'));

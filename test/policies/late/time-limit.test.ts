@@ -1,0 +1,56 @@
+import { describe, expect, test } from 'vitest';
+import { plainReply } from '../../harness/small-client.ts';
+import { LATE, setNx, start } from './delays.ts';
+
+/* A client sends a release through a delayed node, and leaves its connection open. */
+
+describe.each(['clients', 'peers'])('a paused node that first reads its %s', (first) => {
+  test.each([
+    { pauseMs: 650, reply: 1, holder: null },
+    { pauseMs: 900, reply: LATE, holder: 'a' },
+    { pauseMs: 1_000, reply: LATE, holder: 'a' },
+    { pauseMs: 3_000, reply: LATE, holder: 'a' },
+  ])('leaves the holder $holder after $pauseMs ms', ({ pauseMs, reply, holder }) => {
+    const { cluster, ask } = start();
+    const client = cluster.node(3).open();
+    cluster.run(100).freeze(3);
+    cluster.run(pauseMs);
+    expect(ask(setNx)).toBe('OK');
+    const released = cluster.resume(3, () => {
+      if (first === 'peers') while (cluster.deliver(2, 3));
+      return client.run('DEL', 'k');
+    });
+    cluster.run(1_500);
+    expect([plainReply(released), ask('GET k')]).toEqual([reply, holder]);
+  });
+});
+
+test('a node that has no leader for 3.5 s gives no error, even just after a pause', () => {
+  const { cluster, ask } = start();
+  const client = cluster.node(3).open();
+  cluster.run(100).freeze(3);
+  cluster.run(2_000).resume(3, () => undefined);
+  cluster.run(500).isolate(3);
+  const released = client.say('DEL k');
+  cluster.run(3_500);
+  expect(ask(setNx)).toBe('OK');
+  cluster.heal();
+  cluster.run(1_000);
+  expect(plainReply(released)).toBe(1);
+});
+
+test('a throttled node gives no error, although it keeps a command for over 0.9 s', () => {
+  const { cluster, ask } = start();
+  const client = cluster.node(3).open();
+  const throttle = <Result>(readSockets: () => Result): Result => {
+    cluster.run(50).freeze(3);
+    cluster.run(500);
+    expect(ask('SET k other')).toBe('OK');
+    return cluster.resume(3, readSockets);
+  };
+  const written = throttle(() => client.run('SET', 'k', 'v'));
+  for (let count = 0; count < 3; count += 1) throttle(() => undefined);
+  expect(written.isDone).toBe(false);
+  cluster.run(1_000);
+  expect(plainReply(written)).toBe('OK');
+});
