@@ -35,6 +35,7 @@ func run() error {
 	client := redis.NewClient(options)
 	defer client.Close()
 	locks := fencepost.New(client)
+	defer locks.Close()
 
 	// The lease is short so that you can watch the job outlast it. Use 30 seconds in production.
 	return locks.Do(ctx, "app:report", 3*time.Second, time.Minute, writeReport)

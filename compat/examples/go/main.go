@@ -3,6 +3,7 @@
 package main
 
 import (
+	"bytes"
 	"context"
 	"crypto/tls"
 	"crypto/x509"
@@ -13,6 +14,7 @@ import (
 	"os"
 	"runtime"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/redis/go-redis/v9"
@@ -27,8 +29,9 @@ type settings struct {
 }
 
 type operation struct {
-	Op, Name          string
-	ID, TTLMs, WaitMs int64
+	Op, Name                         string
+	Names                            []string
+	ID, TTLMs, WaitMs, CleanUpMs, Ms int64
 }
 
 type event map[string]any
@@ -62,6 +65,15 @@ func main() {
 			callers[op.ID] = c
 			go c.hold(ctx, locks, op)
 			runtime.Gosched() // Go would otherwise start the newest goroutine first.
+		case "close":
+			go func() {
+				_ = locks.Close()
+				report(event{"id": op.ID, "event": "closed"})
+			}()
+		case "loop":
+			go loop(locks, op)
+		case "count":
+			report(event{"id": op.ID, "event": "count", "running": countGoroutines()})
 		case "cancel":
 			callers[op.ID].cancel()
 			fallthrough
@@ -120,6 +132,7 @@ func (c caller) hold(ctx context.Context, locks *fencepost.Locks, op operation) 
 				case "finish":
 					return nil
 				case "cancel":
+					time.Sleep(time.Duration(op.CleanUpMs) * time.Millisecond)
 					return ctx.Err()
 				}
 				report(event{"id": op.ID, "event": "write", "token": token, "isLost": isLost(ctx)})
@@ -127,6 +140,30 @@ func (c caller) hold(ctx context.Context, locks *fencepost.Locks, op operation) 
 		}
 	})
 	report(event{"id": op.ID, "event": "ended", "outcome": outcome(err), "detail": fmt.Sprint(err)})
+}
+
+func loop(locks *fencepost.Locks, op operation) {
+	end := time.Now().Add(time.Duration(op.Ms) * time.Millisecond)
+	var pairs atomic.Int64
+	var callers sync.WaitGroup
+	job := func(context.Context, int64) error { pairs.Add(1); return nil }
+	for _, name := range op.Names {
+		callers.Go(func() {
+			for limit := 30 * time.Second; time.Now().Before(end); {
+				if err := locks.Do(context.Background(), name, limit, limit, job); err != nil {
+					log.Fatal(err)
+				}
+			}
+		})
+	}
+	callers.Wait()
+	report(event{"id": op.ID, "event": "loop", "pairs": pairs.Load()})
+}
+
+func countGoroutines() int {
+	stacks := make([]byte, 16<<20)
+	stacks = stacks[:runtime.Stack(stacks, true)]
+	return bytes.Count(stacks, []byte("created by example.com/report/fencepost."))
 }
 
 func isLost(ctx context.Context) bool {
