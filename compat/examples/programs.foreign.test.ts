@@ -1,14 +1,14 @@
-import { execFile } from 'node:child_process';
-import { promisify } from 'node:util';
 import { describe, expect, test } from 'vitest';
 import { askOnce } from '../../test/harness/connection.ts';
 import { withServer } from '../harness/target.ts';
-import { buildGo, pathOf, preparePython } from './forms.ts';
+import { javaClasspath, pathOf, prepareGo, prepareJava, preparePython } from './forms.ts';
+import { run } from './run.ts';
 
 /* Runs the programs in `examples`, and the linters and type checkers of their languages. */
 
 const python = preparePython() ?? '';
-const hasGo = buildGo();
+const hasGo = prepareGo().length > 0;
+const hasJava = prepareJava().length > 0;
 const lintMsMax = 300_000;
 
 describe.skipIf(python === '')('the Python examples', () => {
@@ -58,6 +58,21 @@ describe.skipIf(!hasGo)('the Go example', () => {
   );
 });
 
+describe.skipIf(!hasJava)('the Java example', () => {
+  const folder = pathOf('../../examples/java');
+
+  test("passes the compiler's checks", { timeout: lintMsMax }, async () => {
+    const files = ['src/main/java/Report.java', 'src/main/java/fencepost/Locks.java'];
+    const flags = ['-Xlint:all', '-Xdoclint:all,-missing', '-d', pathOf('java/target/lint')];
+    expect(await run(['javac', ...flags, '-cp', javaClasspath(), ...files], folder)).toBe('');
+  });
+
+  test('includes a program, whose runs take turns', { timeout: lintMsMax }, async () => {
+    await run(['mvn', '-B', '-q', 'compile'], folder);
+    await expectTurns(['mvn', '-B', '-q', 'compile', 'exec:java'], folder);
+  });
+});
+
 async function expectTurns(command: readonly string[], folder: string): Promise<void> {
   await withServer({}, async ({ port }) => {
     const env = { FENCEPOST_URL: `redis://127.0.0.1:${port}` };
@@ -67,16 +82,4 @@ async function expectTurns(command: readonly string[], folder: string): Promise<
     expect(tokens[0]).not.toBe(tokens[1]);
     expect(await askOnce({ port }, ['DBSIZE'], 30_000)).toBe(0);
   });
-}
-
-async function run(
-  [program = '', ...args]: readonly string[],
-  cwd: string,
-  variables: Readonly<Record<string, string>> = {},
-): Promise<string> {
-  const env = { ...process.env, ...variables };
-  const { stdout, stderr } = await promisify(execFile)(program, args, { cwd, env }).catch(
-    (failure) => Promise.reject(new Error(`${failure.message}${failure.stdout}`)),
-  );
-  return stdout + stderr.replace(/^go: downloading .*\n/gm, '');
 }
