@@ -9,11 +9,11 @@ from redis.exceptions import LockNotOwnedError
 from fencepost_lock import Locks
 
 url = os.environ.get("FENCEPOST_URL", "redis://127.0.0.1:7379")
-locks = Locks(redis.Redis.from_url(url, socket_timeout=5, client_name=f"report-{os.getpid()}"))
+client = redis.Redis.from_url(url, client_name=f"report-{os.getpid()}")
 
 try:
     # The job takes longer than the time to live, so the lease extends itself.
-    with locks.hold("app:report", ttl=3, wait=60) as lease:
+    with Locks(client) as locks, locks.hold("app:report", ttl=3, wait=60) as lease:
         for part in range(1, 5):
             if lease.wait_lost(timeout=1):  # stands for a second of work; see also `is_lost`
                 break

@@ -12,9 +12,9 @@ from fencepost_lock_async import Locks
 
 async def main() -> None:
     url = os.environ.get("FENCEPOST_URL", "redis://127.0.0.1:7379")
-    locks = Locks(Redis.from_url(url, socket_timeout=5, client_name=f"report-{os.getpid()}"))
+    client = Redis.from_url(url, client_name=f"report-{os.getpid()}")
     # The job takes longer than the time to live, so the lease extends itself.
-    async with locks.hold("app:report", ttl=3, wait=60) as lease:
+    async with Locks(client) as locks, locks.hold("app:report", ttl=3, wait=60) as lease:
         for part in range(1, 5):
             await asyncio.sleep(1)  # stands for a second of work, which a loss cancels
             if lease.is_lost:
