@@ -1,28 +1,20 @@
-import { mkdtempSync, rmSync } from 'node:fs';
-import { tmpdir } from 'node:os';
-import { join } from 'node:path';
 import { setTimeout as delay } from 'node:timers/promises';
-import { afterAll, describe, expect, onTestFinished, test } from 'vitest';
+import { describe, expect, onTestFinished, test } from 'vitest';
 import { TestAuthority } from '../../test/harness/certificates.ts';
-import { askOnce } from '../../test/harness/connection.ts';
-import { findingsIn } from '../../test/harness/findings.ts';
-import { reservePorts } from '../../test/harness/free-port.ts';
-import { runFencepost } from '../../test/harness/run-command.ts';
-import { startServer } from '../../test/harness/server-process.ts';
-import { Access } from './access.ts';
-import { type Caller, Driver, type Settings } from './driver.ts';
-import { type Form, prepareForms } from './forms.ts';
+import type { Caller } from './driver.ts';
+import { prepareForms } from './forms.ts';
+import { access, long, Node, short } from './node.ts';
+import { prepareOldestPython } from './oldest-python.ts';
 
-/* Runs the files in `examples` on one node, with TLS and the production guide's user. */
+/*
+ * Tests the files in `examples` against docs/design/lock-contract.md, on one node with TLS and the
+ * production guide's user. `surroundings.foreign.test.ts` has the faults of networks and machines.
+ */
 
-/** A lock that stays behind outlasts its test. */
-const long = { ttlMs: 600_000, waitMs: 600_000 };
-const short = { ...long, ttlMs: 2_000 };
 const crowd = Array.from({ length: 1_000 }, (_, at) => `app:order:${at}`);
-const access = new Access();
-afterAll(() => access.authority.remove());
-
-const forms = prepareForms().filter(({ form }) => form !== 'redis-py');
+const forms = [...prepareForms(), ...prepareOldestPython()].filter(
+  ({ form }) => form !== 'redis-py',
+);
 
 describe.each(forms)('a waiter in $title', (form) => {
   test("gets its token in order, after a wait longer than its client's timeout", async () => {
@@ -52,6 +44,66 @@ describe.each(forms)('a waiter in $title', (form) => {
     expect(await first.token).toBeGreaterThan(0);
     expect((await driver.hold('app:job', { ...long, waitMs: 0 }).ended).outcome).toBe('timeout');
     expect(await first.end('finish')).toBe('ok');
+    await node.expectClean();
+  });
+
+  test('sends about one command a second', async () => {
+    const node = await Node.start(form);
+    await node.take('app:job');
+    (await node.open()).hold('app:job', long);
+    await node.untilWaiting(1);
+    const count = async () =>
+      Number(/total_commands_processed:(\d+)/.exec(String(await node.ask('INFO', 'stats')))?.[1]);
+    const [before, sinceMs] = [await count(), performance.now()];
+    await delay(3_000);
+    const sent = (await count()) - before;
+    expect(sent).toBeGreaterThan(1);
+    expect(sent).toBeLessThan(4 + (performance.now() - sinceMs) / 500);
+  });
+
+  test("keeps its place if another caller's try fails", async () => {
+    const node = await Node.start(form);
+    const driver = await node.open();
+    for (const name of ['app:job', 'app:other']) await node.take(name);
+    const callers = [1, 2, 3].map(() => driver.hold('app:job', long));
+    await node.untilWaiting(callers.length);
+    expect((await driver.hold('app:other', { ...long, waitMs: 0 }).ended).outcome).toBe('timeout');
+    expect((await driver.hold('other:job', long).ended).outcome).toBe('error');
+    for (const name of ['app:job', 'app:other']) await node.free(name);
+    const outcomes = callers.map((caller) => caller.token.then(() => caller.end('finish')));
+    expect(await Promise.all(outcomes)).toEqual(['ok', 'ok', 'ok']);
+    await node.expectClean();
+  });
+
+  test('reports a taken lock if its process was frozen beyond the end of its wait', async () => {
+    const node = await Node.start(form);
+    const driver = await node.open();
+    await node.take('app:job');
+    const caller = driver.hold('app:job', { ...long, waitMs: 3_000 });
+    await node.untilWaiting(1);
+    driver.signal('SIGSTOP');
+    await delay(11_000);
+    driver.signal('SIGCONT');
+    expect(await caller.ended).toMatchObject({ outcome: 'timeout' });
+  });
+
+  test('leaves the queue if it is cancelled while the server is frozen', async () => {
+    const node = await Node.start(form);
+    const driver = await node.open();
+    await node.take('app:job');
+    const callers = crowd.slice(0, 20).map(() => driver.hold('app:job', { ...long, ttlMs: 1_000 }));
+    await node.untilWaiting(callers.length);
+    node.signal('SIGSTOP');
+    await delay(300);
+    const outcomes = Promise.all(callers.map((caller) => caller.end('cancel')));
+    await delay(2_500);
+    node.signal('SIGCONT');
+    expect(new Set(await outcomes)).toEqual(new Set(['cancelled']));
+    // A waiter keeps the connection busy, so that the server doesn't skip the old waits.
+    const last = driver.hold('app:job', long);
+    await node.untilWaiting(1);
+    await node.free('app:job');
+    expect(await last.token.then(() => last.end('finish'))).toBe('ok');
     await node.expectClean();
   });
 
@@ -150,6 +202,16 @@ describe.each(forms)('a holder in $title', (form) => {
     await node.expectClean();
   });
 
+  test('keeps its lock while it cleans up after a cancellation', async () => {
+    const node = await Node.start(form);
+    const holder = (await node.open()).hold('app:job', { ...short, cleanUpMs: 6_000 });
+    await holder.token;
+    const outcome = holder.end('cancel');
+    expect(await node.ask('KLOCK', 'app:job', 'test', '1000', 'WAIT', '3500')).toBeNull();
+    expect(await outcome).toBe('cancelled');
+    await node.expectClean();
+  });
+
   test.for([short, long])(
     'fails if an operator has ended its lease of $ttlMs ms',
     async (times) => {
@@ -177,7 +239,66 @@ describe.each(forms)('a holder in $title', (form) => {
   });
 });
 
+describe.each(forms)('closing the Locks in $title', (form) => {
+  test('ends its waits, refuses new calls, and leaves nothing running', async () => {
+    const node = await Node.start(form);
+    const driver = await node.open();
+    await node.take('app:job');
+    const waiters = [1, 2].map(() => driver.hold('app:job', long));
+    await node.untilWaiting(waiters.length);
+    await driver.close();
+    await node.free('app:job');
+    for (const { ended } of [...waiters, driver.hold('app:other', long)]) {
+      expect(await ended).toMatchObject({
+        outcome: 'error',
+        detail: expect.stringMatching(/closed/),
+      });
+    }
+    await driver.close();
+    await expect.poll(() => driver.countRunning()).toBe(0);
+    await expect.poll(() => node.connections()).toEqual([]);
+    await node.expectClean();
+  });
+
+  test('takes no lock from a running job, whose release closes the connection', async () => {
+    const node = await Node.start(form);
+    const driver = await node.open();
+    const holder = driver.hold('app:job', short);
+    const token = await holder.token;
+    await driver.close();
+    await delay(short.ttlMs + 500);
+    expect(await holder.write()).toEqual({ token, isLost: false });
+    expect(await holder.end('finish')).toBe('ok');
+    await expect.poll(() => driver.countRunning()).toBe(0);
+    await expect.poll(() => node.connections()).toEqual([]);
+    await node.expectClean();
+  });
+
+  test('ends a wait during an outage', async () => {
+    const node = await Node.start(form);
+    const driver = await node.open();
+    await node.end('SIGKILL');
+    const waiter = driver.hold('app:job', long);
+    await delay(500);
+    await driver.close();
+    expect((await waiter.ended).detail).toMatch(/closed/);
+    await expect.poll(() => driver.countRunning()).toBe(0);
+  });
+});
+
 describe.each(forms)('the errors in $title', (form) => {
+  test("of a restart between two jobs don't reach the second", async () => {
+    const node = await Node.start(form);
+    const driver = await node.open();
+    for (const _ of [1, 2]) {
+      const caller = driver.hold('app:job', { ...long, waitMs: 0 });
+      expect(await caller.token.then(() => caller.end('finish'))).toBe('ok');
+      await node.end('SIGTERM');
+      await node.restart();
+    }
+    await node.expectClean();
+  });
+
   test('of a restart reach neither a holder nor a waiter', async () => {
     const node = await Node.start(form);
     const driver = await node.open();
@@ -213,16 +334,14 @@ describe.each(forms)('the errors in $title', (form) => {
     const driver = await node.open();
     const waiter = driver.hold('app:job', short);
     await node.untilWaiting(1);
-    const connections = async () => String(await node.ask('CLIENT', 'LIST')).match(/^.*=app /gm);
-    const ids = async () => (await connections())?.map((line) => line.split(' ')[0]);
-    const before = await ids();
-    expect(before).toBeDefined();
+    const before = await node.connections();
+    expect(before).not.toEqual([]);
     for (const waitMs of [0, 300]) {
       const { outcome, detail } = await driver.hold('app:other', { ...long, waitMs }).ended;
       expect([outcome, detail]).toEqual(['error', expect.stringContaining('end-recovery')]);
       expect(detail).not.toMatch(/replied|reply/);
     }
-    expect(await ids()).toEqual(before);
+    expect(await node.connections()).toEqual(before);
     await node.free('app:job');
     expect(await waiter.token).toBeGreaterThan(0);
     expect(await waiter.end('finish')).toBe('ok');
@@ -242,6 +361,23 @@ describe.each(forms)('the errors in $title', (form) => {
     }
   });
 
+  test("of a missing client certificate aren't retried", async () => {
+    const args = ['--tls-auth-clients', 'yes', '--tls-ca-cert-file', access.login.ca];
+    const driver = await (await Node.start(form, args)).open();
+    const detail = expect.stringMatching(/certificate/i);
+    expect(await driver.hold('app:job', long).ended).toMatchObject({ outcome: 'error', detail });
+  });
+
+  test("of a wrong password for Sentinel don't become an outage if it is repeated", async () => {
+    const node = await Node.start(form);
+    const driver = await node.open({ mode: 'sentinel', password: 'wrong' });
+    // The server delays its reply further each time.
+    for (let count = 0; count < 8; count += 1) {
+      const { outcome, detail } = await driver.hold('app:job', long).ended;
+      expect([outcome, detail]).toEqual(['error', expect.stringMatching(/password/i)]);
+    }
+  });
+
   test('spare a user who may only acquire, extend and release', async () => {
     const node = await Node.start(form);
     const driver = await node.open({ user: 'smallest', name: '' });
@@ -255,78 +391,3 @@ describe.each(forms)('the errors in $title', (form) => {
     await node.expectClean();
   });
 });
-
-/** A server for one test, and the drivers that use it. */
-class Node {
-  readonly #form: Form;
-  readonly #port: number;
-  readonly #dataFolder = mkdtempSync(join(tmpdir(), 'fencepost-examples-'));
-  readonly #drivers: Driver[] = [];
-  #server: Awaited<ReturnType<typeof startServer>> | undefined;
-
-  static async start(form: Form): Promise<Node> {
-    const node = new Node(form, await reservePorts(2));
-    onTestFinished(async () => {
-      await Promise.all([node.end('SIGKILL'), ...node.#drivers.map((driver) => driver.stop())]);
-      rmSync(node.#dataFolder, { recursive: true });
-    });
-    await node.restart();
-    return node;
-  }
-
-  private constructor(form: Form, port: number) {
-    this.#form = form;
-    this.#port = port;
-  }
-
-  async restart(): Promise<void> {
-    const args = [...access.args, '--tls-port', String(this.#port + 1)];
-    this.#server = await startServer({ port: this.#port, dataFolder: this.#dataFolder, args });
-  }
-
-  /** Restarts the server with a recovery period. */
-  async recover(): Promise<void> {
-    await this.end('SIGTERM');
-    await runFencepost(['repair', '--data', this.#dataFolder, '--restored']);
-    await this.restart();
-  }
-
-  async end(signal: NodeJS.Signals): Promise<void> {
-    await this.#server?.end(signal);
-  }
-
-  signal(name: NodeJS.Signals): void {
-    this.#server?.signal(name);
-  }
-
-  async open(settings: Partial<Settings> = {}): Promise<Driver> {
-    const name = `worker-${this.#drivers.length + 1}`;
-    const usual = { mode: 'address', ports: [this.#port + 1], name, ...access.login } as const;
-    const driver = await Driver.start(this.#form, { ...usual, ...settings });
-    this.#drivers.push(driver);
-    return driver;
-  }
-
-  ask(...args: readonly string[]): Promise<unknown> {
-    return askOnce({ port: this.#port }, args, 30_000);
-  }
-
-  async take(name: string): Promise<void> {
-    expect(await this.ask('KLOCK', name, 'test', '600000')).toBeGreaterThan(0);
-  }
-
-  async free(name: string): Promise<void> {
-    expect(await this.ask('KUNLOCK', name, 'test')).toBe(1);
-  }
-
-  async untilWaiting(count: number): Promise<void> {
-    const script = "return redis.call('KGET', KEYS[1])[10]";
-    await expect.poll(() => this.ask('EVAL', script, '1', 'app:job')).toBe(count);
-  }
-
-  async expectClean(): Promise<void> {
-    expect(await this.ask('KEYS', '*')).toEqual([]);
-    expect(findingsIn(await this.ask('KDOCTOR')).filter(({ isSerious }) => isSerious)).toEqual([]);
-    expect(this.#drivers.map(({ errors }) => errors).join('')).not.toMatch(/Traceback|panic/);
-  }
-}

@@ -5,7 +5,7 @@ import json
 import sys
 import threading
 import time
-from concurrent.futures import CancelledError
+from concurrent.futures import CancelledError, ThreadPoolExecutor
 from contextlib import suppress
 from functools import partial
 from pathlib import Path
@@ -26,7 +26,7 @@ import fencepost_lock_async  # noqa: E402
 settings = json.loads(sys.argv[1])
 output = threading.Lock()
 
-
+ANSWERS = {"close": "closed", "count": "count", "loop": "loop"}
 OUTCOMES = (
     (LockNotOwnedError, "lost"),
     (LockError, "timeout"),
@@ -84,14 +84,64 @@ def times_of(request):
     return {"ttl": request["ttlMs"] / 1000, "wait": request["waitMs"] / 1000}
 
 
+def start_thread(target, *args):
+    threading.Thread(target=target, args=args, name="driver").start()
+
+
+def take_with(locks):
+    """Returns a function that takes a lock, for the benchmark."""
+    if hasattr(locks, "hold"):
+        return locks.hold
+    return partial(locks.lock, timeout=30, blocking_timeout=30)
+
+
+def answer_in_thread(locks, request):
+    def loop(name):
+        pairs = 0
+        while time.monotonic() < end:
+            with take(name):
+                pairs += 1
+        return pairs
+
+    fields = {}
+    if request["op"] == "close":
+        locks.close()
+    elif request["op"] == "count":
+        names = [thread.name for thread in threading.enumerate()]
+        fields["running"] = sum(name not in ("MainThread", "driver") for name in names)
+    else:
+        take, end = take_with(locks), time.monotonic() + request["ms"] / 1000
+        with ThreadPoolExecutor(len(request["names"])) as pool:
+            fields["pairs"] = sum(pool.map(loop, request["names"]))
+    emit(id=request["id"], event=ANSWERS[request["op"]], **fields)
+
+
+async def answer_in_task(locks, request):
+    async def loop(name):
+        pairs = 0
+        while time.monotonic() < end:
+            async with take(name):
+                pairs += 1
+        return pairs
+
+    fields = {}
+    if request["op"] == "close":
+        await locks.aclose()
+    elif request["op"] == "count":
+        fields["running"] = sum(task.get_name() != "driver" for task in asyncio.all_tasks())
+    else:
+        take, end = take_with(locks), time.monotonic() + request["ms"] / 1000
+        fields["pairs"] = sum(await asyncio.gather(*map(loop, request["names"])))
+    emit(id=request["id"], event=ANSWERS[request["op"]], **fields)
+
+
 def hold_in_thread(locks, request, inbox, stop):
     with locks.hold(request["name"], **times_of(request), stop=stop) as lease:
         emit(id=request["id"], event="held", token=lease.token)
-        threading.Thread(
-            target=lambda: lease.wait_lost() and inbox.put("lost"), daemon=True
-        ).start()
+        start_thread(lambda: lease.wait_lost() and inbox.put("lost"))
         while (op := inbox.get()) != "finish":
             if op == "cancel":
+                time.sleep(request.get("cleanUpMs", 0) / 1000)
                 raise CancelledError
             if op == "lost":
                 emit(id=request["id"], event="lost")
@@ -139,7 +189,9 @@ def run_threads(hold, locks):
     for request in map(json.loads, sys.stdin):
         if request["op"] == "hold":
             caller = callers[request["id"]] = (SimpleQueue(), threading.Event())
-            threading.Thread(target=run, args=(request, *caller)).start()
+            start_thread(run, request, *caller)
+        elif request["op"] in ANSWERS:
+            start_thread(answer_in_thread, locks, request)
         elif caller := callers.get(request["id"]):
             if request["op"] == "cancel":
                 caller[1].set()
@@ -156,6 +208,10 @@ async def hold_in_task(locks, request, inbox):
             try:
                 while await inbox.get() != "finish":
                     emit(id=request["id"], event="write", token=lease.token, isLost=lease.is_lost)
+            except asyncio.CancelledError:
+                if not lease.is_lost and "cleanUpMs" in request:
+                    await asyncio.sleep(request["cleanUpMs"] / 1000)
+                raise
             finally:
                 if lease.is_lost:
                     emit(id=request["id"], event="lost")
@@ -163,10 +219,10 @@ async def hold_in_task(locks, request, inbox):
         return error
 
 
-async def run_tasks():
-    client = connect(redis.asyncio.Redis, redis.asyncio.Sentinel)
-    locks, callers = fencepost_lock_async.Locks(client), {}
-    lines = asyncio.StreamReader()
+async def run_tasks(wrap):
+    locks, callers = wrap(connect(redis.asyncio.Redis, redis.asyncio.Sentinel)), {}
+    asyncio.current_task().set_name("driver")
+    lines, answers = asyncio.StreamReader(), []
     protocol = asyncio.StreamReaderProtocol(lines)
     await asyncio.get_running_loop().connect_read_pipe(lambda: protocol, sys.stdin)
 
@@ -176,7 +232,7 @@ async def run_tasks():
             emit_end(request, asyncio.CancelledError() if task.cancelled() else task.result())
 
         inbox = asyncio.Queue()
-        task = asyncio.create_task(hold_in_task(locks, request, inbox))
+        task = asyncio.create_task(hold_in_task(locks, request, inbox), name="driver")
         task.add_done_callback(end)
         callers[request["id"]] = (inbox, task)
 
@@ -185,6 +241,8 @@ async def run_tasks():
         request = json.loads(line)
         if request["op"] == "hold":
             start(request)
+        elif request["op"] in ANSWERS:
+            answers.append(asyncio.create_task(answer_in_task(locks, request), name="driver"))
         elif caller := callers.get(request["id"]):
             if request["op"] == "cancel":
                 caller[1].cancel()
@@ -193,7 +251,11 @@ async def run_tasks():
 
 
 if settings["form"] == "asyncio":
-    asyncio.run(run_tasks())
+    asyncio.run(run_tasks(fencepost_lock_async.Locks))
+elif settings["form"] == "plain-asyncio":  # The benchmark runs redis-py's Lock without additions.
+    asyncio.run(run_tasks(lambda client: client))
+elif settings["form"] == "plain-threads":
+    run_threads(None, connect(redis.Redis, redis.Sentinel))
 elif settings["form"] == "threads":
     run_threads(hold_in_thread, fencepost_lock.Locks(connect(redis.Redis, redis.Sentinel)))
 else:

@@ -15,11 +15,13 @@ import type { Form } from './forms.ts';
  * A job prints `lost` when its loss signal wakes it. `ended` follows the release. A job that is
  * held with `cleanUpMs` keeps working for that long after a `cancel`, and only then returns.
  *
- * Two lines concern the whole `Locks`. They have ids of their own, and must not block the input:
+ * Three lines concern the whole `Locks`. They have ids of their own, and must not block the input:
  *
  *   close    closes it, and prints `closed` when that has returned
  *   count    prints `count` with `running`, the number of threads, tasks or goroutines that the
  *            file has started and that still run
+ *   loop     starts a caller for each of `names`, which takes and releases its lock for `ms`, with
+ *            a time to live and a wait of 30 s. Prints `loop` with `pairs`, the sum of their holds
  */
 
 export interface Settings {
@@ -56,6 +58,7 @@ type Message = { readonly id: number } & (
   | { readonly event: 'lost' }
   | { readonly event: 'closed' }
   | { readonly event: 'count'; readonly running: number }
+  | { readonly event: 'loop'; readonly pairs: number }
   | ({ readonly event: 'write' } & Write)
   | ({ readonly event: 'ended' } & Ending)
 );
@@ -123,6 +126,12 @@ export class Driver {
     return reply.event === 'count' ? reply.running : undefined;
   }
 
+  /** Returns how often the callers have held their locks. */
+  async loop(names: readonly string[], ms: number): Promise<number> {
+    const reply = await this.#ask('loop', { names, ms });
+    return reply.event === 'loop' ? reply.pairs : 0;
+  }
+
   signal(name: 'SIGSTOP' | 'SIGCONT'): void {
     this.#child.kill(name);
   }
@@ -132,12 +141,14 @@ export class Driver {
     await this.#exited;
   }
 
-  #ask(op: 'close' | 'count'): Promise<Message> {
+  async #ask(op: 'close' | 'count' | 'loop', fields: object = {}): Promise<Message> {
     this.#lastId += 1;
     const reply = new Slot<Message>();
     this.#questions.set(this.#lastId, reply);
-    this.#child.stdin.write(`${JSON.stringify({ id: this.#lastId, op })}\n`);
-    return reply.promise;
+    this.#child.stdin.write(`${JSON.stringify({ id: this.#lastId, op, ...fields })}\n`);
+    const message = await Promise.race([reply.promise, this.#exited.then(() => undefined)]);
+    if (message === undefined) throw new Error(`the driver exited: ${this.errors}`);
+    return message;
   }
 
   #receive(message: Message): void {
