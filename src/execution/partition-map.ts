@@ -15,6 +15,7 @@ import type { Partition } from '../partition/partition.ts';
 import type { Policies, PolicyHost } from '../policies/hooks.ts';
 import { nodeOf } from '../raft/types.ts';
 import type { PeerPort } from './forwarding-protocol.ts';
+import { Pollers } from './pollers.ts';
 import { type WaitingRequest, WaitQueue } from './wait-queue.ts';
 
 export function isPartitionCommand(command: Command | undefined): command is PartitionCommand {
@@ -99,6 +100,7 @@ export class PartitionContext implements KeyContext {
   readonly partition: Partition;
   readonly policies: Policies;
   readonly queue: WaitQueue;
+  readonly pollers: Pollers = new Pollers(this);
   /** The run of the current request. */
   readonly attempt: Attempt = new Attempt(this);
   readonly server: ServerPort;
@@ -122,7 +124,7 @@ export class PartitionContext implements KeyContext {
     { server, commands, wallMs }: ContextOptions,
   ) {
     this.partition = partition;
-    this.queue = new WaitQueue(partition);
+    this.queue = new WaitQueue(partition, this.pollers);
     this.server = server;
     this.meter = server.timeLimit;
     this.commands = commands;
@@ -163,6 +165,11 @@ export class PartitionContext implements KeyContext {
 
   waitersOf(db: number, key: ByteString, command?: Command): Counted<WaitingRequest> {
     return this.queue.inOrder(db, key, command);
+  }
+
+  isPollersTurn(db: number, key: ByteString): boolean {
+    const waiting = this.pollers.isEmpty ? undefined : this.queue.find(db, key);
+    return waiting !== undefined && this.pollers.isPaused(waiting);
   }
 
   get waiting(): KeyContext['waiting'] {

@@ -15,11 +15,12 @@ import {
   type KeyEffect,
   keyOf,
 } from '../keyspace/effect.ts';
-import { findHold, holdersOf } from '../keyspace/holders.ts';
+import { findHold, holdersOf, modeOf } from '../keyspace/holders.ts';
 import type { Lease } from '../keyspace/lease.ts';
 import type { Partition } from '../partition/partition.ts';
 import { leaderLost } from '../partition/waiter.ts';
 import { NONE } from '../resp/reply.ts';
+import type { Pollers } from './pollers.ts';
 import type { Request } from './request.ts';
 
 /** A request whose command returned nil. It runs again when one of its keys changes. */
@@ -87,6 +88,7 @@ export interface KeyQueue {
  */
 export class WaitQueue {
   readonly #partition: Partition;
+  readonly #pollers: Pollers;
   readonly #byKey = new Map<string, KeyQueue>();
   readonly #byId = new ChurnMap<ByteString, Place>();
   readonly #parties = new ChurnMap<string, Party>();
@@ -108,8 +110,9 @@ export class WaitQueue {
   #deferred = new Deadlines<Place>();
   readonly #bugs = new WeakMap<WaitingRequest, { readonly thrown: unknown }>();
 
-  constructor(partition: Partition) {
+  constructor(partition: Partition, pollers: Pollers) {
     this.#partition = partition;
+    this.#pollers = pollers;
   }
 
   get size(): number {
@@ -216,11 +219,25 @@ export class WaitQueue {
     this.#leaveParty(place);
     for (const queue of place.queues) {
       leave(queue, place);
-      if (queue.places.size === 0) this.#byKey.delete(nameOf(queue));
-      // The next clients may be able to join the holders of the lock.
-      else if (this.#isShared(queue)) this.#changed.add(queue);
+      if (queue.places.size === 0) {
+        this.#byKey.delete(nameOf(queue));
+        this.#pollers.resume(queue);
+      } else if (this.#isShared(queue)) {
+        // The next clients may be able to join the holders of the lock.
+        this.#changed.add(queue);
+      }
     }
     return place.request;
+  }
+
+  /** Returns the queues in which a request waits. */
+  queuesOf(requestId: ByteString): readonly KeyQueue[] {
+    return this.#byId.get(requestId)?.queues ?? [];
+  }
+
+  /** Called when a queue's pause is over. */
+  checkAgain(queue: KeyQueue): void {
+    if (this.find(queue.db, queue.key) === queue) this.#changed.add(queue);
   }
 
   /** Returns the queue of a key; undefined if no request waits for it. */
@@ -304,8 +321,8 @@ export class WaitQueue {
         if (movedCount % movesPerClockRead === 0 && isOver()) break;
       } else {
         const earlier = this.#findEarlier(place, current);
-        if (earlier === undefined) return place.request;
-        current = earlier;
+        if (earlier === undefined && !this.#maybePause(place)) return place.request;
+        current = earlier ?? queue;
         continue;
       }
       current = queue;
@@ -392,7 +409,9 @@ export class WaitQueue {
   }
 
   /** Returns the first request that this key doesn't block. Its other keys may still block it. */
-  #findCandidate({ db, key, lines, reentrant }: KeyQueue): Place | undefined {
+  #findCandidate(queue: KeyQueue): Place | undefined {
+    if (this.#pollers.isPaused(queue)) return undefined;
+    const { db, key, lines, reentrant } = queue;
     const lease = this.#partition.keyspace.peek(db, key);
     // The lease may have just expired.
     this.noteChanges();
@@ -409,6 +428,17 @@ export class WaitQueue {
       if (canRun(first, true)) found = first;
     }
     return found;
+  }
+
+  /** Returns true if a lock that the request could get now is left to its pollers instead. */
+  #maybePause({ owner, isStandby, queues }: Place): boolean {
+    if (this.#pollers.isEmpty || owner === undefined || isStandby) return false;
+    return queues.some((queue) => {
+      const lease = this.#partition.keyspace.peek(queue.db, queue.key);
+      const isVacant =
+        lease === undefined || (modeOf(lease) === 'limit' && !findHold(lease, owner));
+      return isVacant && this.#pollers.maybePause(queue);
+    });
   }
 
   /** If a key blocks the party of a request, lets the party wait for that key and returns true. */
@@ -435,7 +465,10 @@ export class WaitQueue {
 
   #findBlocker({ request, queues }: Place): KeyQueue | undefined {
     const { keyspace } = this.#partition;
-    return queues.find(({ db, key }) => !this.#canRun(request, keyspace.peek(db, key), true));
+    return queues.find((queue) => {
+      if (this.#pollers.isPaused(queue)) return true;
+      return !this.#canRun(request, keyspace.peek(queue.db, queue.key), true);
+    });
   }
 
   /** Returns a queue whose candidate has waited longer than `place`, and may need its keys. */
@@ -512,7 +545,7 @@ export function keysOfWait({ command, work }: WaitingRequest): readonly ByteStri
   return command.wait?.keysOf?.(work.args) ?? keysOf(command, work.args) ?? [];
 }
 
-function nameOf({ db, key }: Pick<KeyQueue, 'db' | 'key'>): string {
+export function nameOf({ db, key }: Pick<KeyQueue, 'db' | 'key'>): string {
   return `${db}:${key}`;
 }
 

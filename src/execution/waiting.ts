@@ -113,6 +113,7 @@ export class Waiting {
     }
     // With keys, the client has disconnected or cancelled the wait; see `AsyncWaits.cancelFor`.
     const isTimeout = request !== undefined && keys.length === 0;
+    if (isTimeout) context.pollers.noteTimeout(request);
     if (isTimeout && !isStandby(request)) keyspace.history.counts.timeoutCount += 1;
     for (const key of keys) {
       const lease = keyspace.peek(db, key);
@@ -152,11 +153,24 @@ export class Waiting {
     for (const { queue } of this.#options.partitions.data) if (queue.size > 0) queue.noteChanges();
   }
 
-  /** Serves the requests that wait for the keys of new work, which would otherwise pass them. */
-  serveFirst(context: PartitionContext, work: Work): void {
-    const { queue, keyspace, commands } = context;
+  /**
+   * Serves the requests that wait for the keys of a new one, which would otherwise pass them. The
+   * timeout of a wait also ends the pollers' turn, because nil would call a free lock taken.
+   */
+  serveFirst(context: PartitionContext, request: Request): void {
+    const { queue, pollers, keyspace, commands } = context;
+    const { work } = request;
     const untilMicros = this.#options.turn.begin() + limits.turnMicrosMax;
     admitDue(context);
+    const serveKey = (waiting: KeyQueue, isWaitOver: boolean): boolean => {
+      const isDone = this.#serveKey(context, waiting, untilMicros, false);
+      if (!isWaitOver || !pollers.isPaused(waiting)) return isDone;
+      pollers.resume(waiting);
+      return this.#serveKey(context, waiting, untilMicros, false);
+    };
+    if (work.kind === 'end-wait' && work.keys.length === 0 && !pollers.isEmpty) {
+      for (const waiting of queue.queuesOf(work.requestId)) serveKey(waiting, true);
+    }
     for (const { db, args } of commandsOf(work)) {
       const command = commands.find(args);
       for (const key of (command && keysOf(command, args)) ?? []) {
@@ -164,7 +178,7 @@ export class Waiting {
         if (waiting === undefined) continue;
         // Expires the lease if it is due.
         keyspace.peek(db, key);
-        if (!this.#serveKey(context, waiting, untilMicros, false)) return;
+        if (!serveKey(waiting, !pollers.isEmpty && pollers.isLastTry(request, waiting))) return;
       }
     }
   }
@@ -221,7 +235,8 @@ export class Waiting {
 
   /** Returns false if requests are left for the next turn. */
   #serveChanged(context: PartitionContext): boolean {
-    const { queue, partition } = context;
+    const { queue, pollers, partition } = context;
+    if (!pollers.isEmpty) pollers.expire();
     if (queue.size === 0 || !partition.ready) return true;
     admitDue(context);
     const untilMicros = this.#options.turn.readClock() + limits.turnMicrosMax;
@@ -263,6 +278,7 @@ export class Waiting {
       }
       runAgain(context, next);
       if (next.state === 'parked') continue;
+      if (!context.pollers.isEmpty) context.pollers.noteServed(next);
       const { nowMs, history } = context.keyspace;
       if (!isStandby(next)) history.counts.waitMs.add(nowMs - next.ticket.sinceMs);
     }

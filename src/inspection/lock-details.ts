@@ -45,7 +45,7 @@ export interface RefusedClient {
 }
 
 export interface LockFacts {
-  /** The known refusals during this lease. */
+  /** The known refusals during this lease, and since the queue began to pass those clients. */
   readonly refusals: number;
   readonly refusalsKnownMs: number | null;
   /** For how long clients have been refused or waiting; null if none is still asking. */

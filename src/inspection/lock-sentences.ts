@@ -102,7 +102,9 @@ function refusalsText({ refusals, refusalsKnownMs, refusedClients }: LockFacts):
   const namedCount = refusedClients.reduce((sum, { count }) => sum + count, 0);
   const others = namedCount < refusals ? [`others (${times(refusals - namedCount)})`] : [];
   const names = [...refusedClients.map(refusedText), ...others].join(', ');
-  const count = `Clients have been refused ${times(refusals)} ${period}, last ${ago(lastMs)}`;
+  // On a lock with a queue, the count continues until a refused client gets the lock.
+  const total = isWhole ? times(refusals) : `${times(refusals)} ${period}`;
+  const count = `Clients have been refused ${total}, last ${ago(lastMs)}`;
   return `${count}: ${names}.${gap}`;
 }
 

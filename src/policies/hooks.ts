@@ -13,6 +13,7 @@ import { Doctor, type DoctorHost } from './doctor/doctor.ts';
 import { DryRun } from './doctor/dry-run.ts';
 import { createKdoctor } from './doctor/kdoctor.ts';
 import { LockDetails } from './doctor/lock-details.ts';
+import type { Starvation } from './doctor/starvation.ts';
 import { Guard, guarding } from './guard/guard.ts';
 import { renewKeyRecord } from './guard/guard-record.ts';
 import { applyLateRule, type FinishedRequest, noteRun } from './late/lateness.ts';
@@ -34,6 +35,7 @@ import { renewRecord } from './redlock/vote-record.ts';
  *                                        recovery: refuses a lock that an old holder may still have
  *   observe                              redlock, then doctor: report faults, and change nothing
  *   counted                              late: records the writes
+ *   pollersPassed                        doctor: reports pollers that a lock's queue starves
  *   applied           every replica      late, then doctor: follow the log
  *
  * Forwarding itself dates and marks late requests; see `late/delay.ts`.
@@ -151,6 +153,11 @@ export class Policies implements CommandHooks {
   /** Called once the run of a request is final. */
   counted(context: PolicyContext, request: FinishedRequest, firstEffect: number): void {
     if (this.#writes !== undefined) noteRun(this.#writes, context, request, firstEffect);
+  }
+
+  /** Called when a waiter has got a lock that clients have polled for in vain. */
+  pollersPassed(lease: Lease, starvation: Starvation): void {
+    this.doctor.pollersPassed(this.#keyspace, lease, starvation);
   }
 
   /**

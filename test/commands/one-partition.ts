@@ -127,6 +127,7 @@ export class OnePartition {
       within: 'nothing',
       owns: this.#owns,
       waitersOf: () => [],
+      isPollersTurn: () => false,
       waiting: { count: 0, longestMs: 0 },
       lags: new Map(),
       term: 1,

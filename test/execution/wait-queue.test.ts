@@ -1,5 +1,6 @@
 import { expect, test } from 'vitest';
 import { NOT_REPORTED } from '../../src/commands/connection/work.ts';
+import { Pollers } from '../../src/execution/pollers.ts';
 import { Request } from '../../src/execution/request.ts';
 import { type WaitingRequest, WaitQueue } from '../../src/execution/wait-queue.ts';
 import { CommittedState } from '../../src/keyspace/committed-state.ts';
@@ -45,7 +46,10 @@ function msToQueue(sequences: readonly number[], wrap = (request: Request) => re
   keyspace.setTime({ nowMs: 1, horizonMs: 1 });
   keyspace.join(0, 'pool', 'holder', 60_000, 'limit');
   // The queue uses only these properties.
-  const queue = new WaitQueue({ keyspace, servingTerm: 7 } as unknown as Partition);
+  const queue = new WaitQueue(
+    { keyspace, servingTerm: 7 } as unknown as Partition,
+    new Pollers({} as never),
+  );
   const startMs = performance.now();
   for (const sequence of sequences) {
     // As before each command, look for a request that can run now.

@@ -17,6 +17,7 @@ import { loginMutants } from './login-mutants.ts';
 import { membershipMutants } from './membership-mutants.ts';
 import type { Mutant } from './mutant.ts';
 import { nodeMutants } from './node-mutants.ts';
+import { pollerMutants } from './poller-mutants.ts';
 import { recoveryMutants } from './recovery-mutants.ts';
 import { rollbackMutants } from './rollback-mutants.ts';
 import { successionMutants } from './succession-mutants.ts';
@@ -44,6 +45,7 @@ export const mutants: readonly Mutant[] = [
   ...successionMutants,
   ...recoveryMutants,
   ...departureMutants,
+  ...pollerMutants,
   ...doctorMutants,
   ...containmentMutants,
 ];

@@ -14,6 +14,7 @@ export function openCatcher(options: CatcherOptions): Promise<RunSeed> {
   if (options.catcher === 'divergence') return openDivergence();
   if (options.catcher === 'succession') return openSuccession();
   if (options.catcher === 'recovery') return openRecovery();
+  if (options.catcher === 'pollers') return openPollers();
   if (options.catcher === 'departures') return openDepartures();
   if (options.catcher === 'story' && options.story) return openStory(options.story);
   if (options.catcher === 'comparison') return openComparison(options);
@@ -66,6 +67,11 @@ async function openDivergence(): Promise<RunSeed> {
 async function openDepartures(): Promise<RunSeed> {
   const { runDepartures } = await import('../sim/scenarios/departures.ts');
   return catcherOf(runDepartures);
+}
+
+async function openPollers(): Promise<RunSeed> {
+  const { runPollers } = await import('../sim/scenarios/pollers.ts');
+  return catcherOf(runPollers);
 }
 
 async function openRecovery(): Promise<RunSeed> {

@@ -210,7 +210,7 @@ export const leaseMutants: readonly Mutant[] = [
     edits: [
       {
         file: 'src/commands/locks/locks.ts',
-        from: '!hasRoom(lease, options) || isOvertaking(context, key)',
+        from: '!hasRoom(lease, options) || isOvertaking(context, key, options)',
         to: '!hasRoom(lease, options)',
       },
     ],

@@ -35,6 +35,7 @@ export const catchers = [
   'succession',
   'recovery',
   'departures',
+  'pollers',
   'story',
 ] as const;
 

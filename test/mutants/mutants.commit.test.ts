@@ -75,9 +75,15 @@ test('every class of bugs has a mutant or a reason why it cannot occur', () => {
 
 test('no mutant names a seed of the simulator, whose runs change with every commit', () => {
   const simulated = mutants.filter(({ catcher = 'simulator' }) =>
-    ['simulator', 'divergence', 'succession', 'recovery', 'departures', ...focuses].includes(
-      catcher,
-    ),
+    [
+      'simulator',
+      'divergence',
+      'succession',
+      'recovery',
+      'departures',
+      'pollers',
+      ...focuses,
+    ].includes(catcher),
   );
   expect(simulated.length).toBeGreaterThan(100);
   expect(simulated.filter(({ seed }) => seed !== undefined).map(({ name }) => name)).toEqual([]);

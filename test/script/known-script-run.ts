@@ -114,6 +114,7 @@ export function contextOf(keyspace: Keyspace, db: number, owns: KeyContext['owns
     within: 'nothing',
     owns,
     waitersOf: () => [],
+    isPollersTurn: () => false,
     waiting: { count: 0, longestMs: 0 },
     lags: new Map(),
     term: 1,

@@ -119,15 +119,15 @@ const klock: Command = {
       const hold = findHold(lease, owner);
       if (hold !== undefined && mode !== modeOf(lease)) return OTHER_MODE;
       if (hold !== undefined) return integer(renew(context, lease, { owner, hold, expiresAtMs }));
-      if (!hasRoom(lease, options) || isOvertaking(context, key)) {
+      if (!hasRoom(lease, options) || isOvertaking(context, key, options)) {
         // A client that waits gets the holder at the end; see `endReply`.
-        if (options.waitMs > 0 && context.within === 'nothing') return NULL;
+        if (mayWait(context, options)) return NULL;
         keyspace.countRefusal(lease);
         return options.wantsHolder ? holderFor(context, lease) : NULL;
       }
       const bytes = collectionOf(lease).textBytes + owner.length;
       if (bytes > limits.collectionBytesMax) return OWNERS_TOO_LONG;
-    }
+    } else if (mayWait(context, options) && context.isPollersTurn(db, key)) return NULL;
     keyspace.noteLocked(expiresAtMs);
     if (mode === 'exclusive') return integer(keyspace.lock(db, key, owner, expiresAtMs).token);
     return integer(keyspace.join(db, key, owner, expiresAtMs, mode));
@@ -165,8 +165,13 @@ function hasRoom(lease: Lease, { mode, limit }: LockOptions): boolean {
 }
 
 /** Returns whether a new holder would overtake a client that waits for the lock. */
-function isOvertaking(context: KeyContext, key: ByteString): boolean {
+function isOvertaking(context: KeyContext, key: ByteString, options: WaitOptions): boolean {
+  if (context.isPollersTurn(context.db, key)) return mayWait(context, options);
   return !context.hasWaited && context.waitersOf(context.db, key, klock).length > 0;
+}
+
+function mayWait({ within }: KeyContext, { waitMs }: WaitOptions): boolean {
+  return waitMs > 0 && within === 'nothing';
 }
 
 /** A script with a misspelt variable sends an empty owner. All its runs would share the lock. */
@@ -467,9 +472,10 @@ const kmlock: Command = {
     for (const key of keys) {
       meter.step(stepsPerKey);
       const lease = keyspace.find(db, key);
+      if (mayWait(context, group) && context.isPollersTurn(db, key)) return NULL_ARRAY;
       if (lease === undefined) continue;
       if (findHold(lease, owner) === undefined) {
-        if (group.waitMs === 0 || context.within !== 'nothing') keyspace.countRefusal(lease);
+        if (!mayWait(context, group)) keyspace.countRefusal(lease);
         return NULL_ARRAY;
       }
       if (modeOf(lease) !== 'exclusive') return OTHER_MODE;

@@ -15,7 +15,7 @@ import { type Client, clientOf, isSameClient } from './client.ts';
  * so each table knows since when it is complete. All times are log times.
  */
 
-/** The refusals of one lease. */
+/** The refusals of one lease, and of earlier ones if the queue has passed their clients over. */
 export interface Refusals {
   count: number;
   readonly firstMs: number;
@@ -25,16 +25,20 @@ export interface Refusals {
   /** Refusals before this time may be missing. */
   readonly knownSinceMs: number;
   /** The clients that were refused last. */
-  readonly clients: RefusedClient[];
+  clients: RefusedClient[];
 }
 
 interface RefusedClient extends Client {
   count: number;
+  /** The part of `count` that are waits. */
+  waitCount: number;
   lastMs: number;
 }
 
 interface RefusedLease extends Refusals, Pick<Lease, 'db' | 'key'> {
-  readonly leaseId: ByteString;
+  leaseId: ByteString;
+  /** The part of `count` that are waits. */
+  waitCount: number;
   /** Grows in the order of the table, so that a list can continue after entries were deleted. */
   readonly position: number;
   /** The partition's last token at the last refusal. */
@@ -59,7 +63,7 @@ export class RefusalTable {
     this.knownSinceMs = nowMs;
   }
 
-  add(keyspace: Keyspace, lease: Lease, client: Client): void {
+  add(keyspace: Keyspace, lease: Lease, client: Client, isWait = false): void {
     const { db, key } = lease;
     const { nowMs } = keyspace;
     if (key.length > limits.lockBytesMax) return;
@@ -71,7 +75,8 @@ export class RefusalTable {
       const id = idOf(lease);
       const leaseId = leaseIdOf(lease);
       const position = this.#entries.get(id)?.position ?? ++this.#lastPosition;
-      entry = { db, key, leaseId, position, lastToken: 0, count: 0, clients: [], ...times };
+      const counts = { count: 0, waitCount: 0 };
+      entry = { db, key, leaseId, position, lastToken: 0, clients: [], ...counts, ...times };
       this.#entries.set(id, entry);
     }
     entry.count += 1;
@@ -81,6 +86,20 @@ export class RefusalTable {
     const refused = refusedClientOf(entry.clients, client);
     refused.count += 1;
     refused.lastMs = nowMs;
+    entry.waitCount += Number(isWait);
+    refused.waitCount += Number(isWait);
+  }
+
+  /** Continues the count of the clients that poll with a lease that a waiter has got instead. */
+  carryOver({ lastToken }: Keyspace, lease: Lease): Refusals | undefined {
+    const entry = this.#entries.get(idOf(lease));
+    if (!entry?.clients.some(({ count, waitCount }) => count > waitCount)) return undefined;
+    for (const counted of [entry, ...entry.clients]) {
+      counted.count -= counted.waitCount;
+      counted.waitCount = 0;
+    }
+    const clients = entry.clients.filter(({ count }) => count > 0);
+    return Object.assign(entry, { leaseId: leaseIdOf(lease), lastToken, clients });
   }
 
   /** Returns the keys of a database that have been refused. Their leases may have ended. */
@@ -126,7 +145,7 @@ function refusedClientOf(clients: RefusedClient[], client: Client): RefusedClien
   if (clients.length >= limits.refusedClientCountMax) {
     clients.sort((one, other) => other.lastMs - one.lastMs).pop();
   }
-  const added = { ...clientOf(client), count: 0, lastMs: 0 };
+  const added = { ...clientOf(client), count: 0, waitCount: 0, lastMs: 0 };
   clients.push(added);
   return added;
 }

@@ -44,6 +44,7 @@ import { decodeNote, encodeNote, type Note } from './note.ts';
 import { isCount, isExclusive, ownersOf } from './owners.ts';
 import { looksRandom } from './random-owners.ts';
 import { RecentRequests } from './recent-requests.ts';
+import { examineStarvation, type Starvation } from './starvation.ts';
 import { StuckLocks } from './stuck-locks.ts';
 import type { RedlockReport } from './wording.ts';
 
@@ -156,6 +157,14 @@ export class Doctor implements LockWatcher, DoctorState {
   ): void {
     if (work.caller.peerAddress === '') return;
     new Examination(this, keyspace, work, earliestMs, runner).run(redlock);
+  }
+
+  pollersPassed(keyspace: Keyspace, lease: Lease, starvation: Starvation): void {
+    try {
+      examineStarvation(this, keyspace, lease, starvation);
+    } catch (thrown) {
+      this.#survive(thrown);
+    }
   }
 
   /** Publishes a finding of the votes or the guard. It is rolled back with its request. */

@@ -391,9 +391,9 @@ export class Examination {
   }
 
   /** The standby of an election expects to find its lock taken, so it isn't blocked. */
-  #countRefusal(lease: Lease): void {
+  #countRefusal(lease: Lease, isWait = false): void {
     if (isCandidate(this.#calls[0]?.args[2])) return;
-    this.state.refusals.add(this.keyspace, lease, this.sender);
+    this.state.refusals.add(this.keyspace, lease, this.sender, isWait);
   }
 
   /** A database that a leftover copy occupies shows only in the refusals of its list. */
@@ -446,7 +446,7 @@ export class Examination {
       if (this.state.copies.mayExist(lease)) this.#learnList(lease);
       // A script that reads a cached value or a job's hash, as BullMQ's do, was refused nothing.
       const isLock = isAcquired(lease) || lease.type === 'holders' || lease.type === 'zset';
-      if (isLock) this.#countRefusal(lease);
+      if (isLock) this.#countRefusal(lease, this.#purposeOf(call) === 'lock');
     }
   }
 

@@ -9,6 +9,7 @@ export const findingKinds = [
   'late-holder',
   'mixed-databases',
   'stuck-lock',
+  'starving-poller',
   'no-expiry',
   'redlock-without-quorum',
   'close-call',

@@ -4,10 +4,18 @@ import { limits } from '../../base/limits.ts';
 import { grantedAtMs } from '../../keyspace/grant.ts';
 import { defaultUserName, type Lease } from '../../keyspace/lease.ts';
 import type { Change } from '../../keyspace/lock-watcher.ts';
-import { findAcquirer, hasOwnName, isSameClient, isSameProcess, type Sender } from './client.ts';
+import {
+  type Client,
+  findAcquirer,
+  hasOwnName,
+  isSameClient,
+  isSameProcess,
+  type Sender,
+} from './client.ts';
 import type { Finding, FindingKind } from './finding.ts';
 import type { Lapse } from './lapses.ts';
 import type { StuckFacts } from './note.ts';
+import type { Starvation } from './starvation.ts';
 
 /*
  * The message of a finding is a story. Its first sentence says which client did what, because a
@@ -38,6 +46,9 @@ const mixedRemedy =
 
 const databasesAdvice = 'give each address its own database, such as 1, 2 and 3';
 
+export const starvationRemedy =
+  'Let the client try at least every 3 seconds, or let it join the queue with KLOCK and WAIT.';
+
 const remedies: Readonly<Record<FindingKind, string>> = {
   'lock-taken-away':
     'Acquire with SET NX, and release or extend only if the value is still your own, in a script ' +
@@ -50,6 +61,7 @@ const remedies: Readonly<Record<FindingKind, string>> = {
     'If the key is a lock, acquire it with an expiry that is longer than the work can take, as ' +
     'in SET key owner NX PX 30000.',
   'stuck-lock': 'If its holder has stopped, free the lock with fencepost force.',
+  'starving-poller': starvationRemedy,
   'redlock-without-quorum': `Give the library one address, or ${databasesAdvice}.`,
   'outvoted-release':
     'If its holder has finished, free the lock with fencepost force. To prevent this, give the ' +
@@ -92,6 +104,16 @@ export function stuckStory(
     `Other clients have ${wanted} ${count === 1 ? 'once' : `${count} times`}.`,
     `Locks like this one are usually released within ${durationOf(Math.max(usualMs, 1))}.`,
     `Free the lock only if the work of ${holder.short} has stopped.`,
+  ];
+}
+
+export function starvationStory(client: Client, starvation: Starvation): Story {
+  const { firstMs, lastMs, attemptCount, servedCount } = starvation;
+  const { full } = partyOf({ ...client, address: client.host }, []);
+  return [
+    `${full} polls for the lock, and doesn't get it.`,
+    `Clients that poll were refused ${attemptCount} times in ${durationOf(lastMs - firstMs)}.`,
+    `In that time, clients in the lock's queue got it ${servedCount} times.`,
   ];
 }
 

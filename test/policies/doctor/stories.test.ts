@@ -185,6 +185,22 @@ const cases: Record<string, Case> = {
     verdict: `The lock of ${billing} stays after its release.`,
     events: ['billing used several nodes', 'should have ended', 'still held', 'other clients out'],
   },
+  'a poller that tries rarely': {
+    kind: 'starving-poller',
+    play(clinic) {
+      const wait = (turn: number) =>
+        clinic.open('mailer', '10.0.0.9').say(`KLOCK k job-${turn} 60000 WAIT 60000`);
+      wait(0);
+      for (let turn = 0; turn < 5; turn += 1) {
+        wait(turn + 1);
+        clinic.billing.say(`SET k ${RANDOM_A} NX PX 9000`);
+        clinic.mailer.say(`KUNLOCK k job-${turn}`);
+        clinic.wait(8_000);
+      }
+    },
+    verdict: `${billing} polls for the lock, and doesn't get it.`,
+    events: ['refused 5 times in 32', 'queue got it 5 times'],
+  },
   'unique jobs on guarded keys': {
     kind: 'guard-does-not-fit',
     options: { guard: 'k' },

@@ -338,8 +338,13 @@ describe('QueueChecker', () => {
    * Writes the grant of the lock `a` to `owner` while these requests wait for it, in order. Their
    * ids are also their owners.
    */
-  function grant(owner: string, requestId: string, ids: readonly string[], term = 1): void {
-    const checker = new QueueChecker(bookOf());
+  function grant(
+    owner: string,
+    requestId: string,
+    ids: readonly string[],
+    term = 1,
+    checker = new QueueChecker(bookOf()),
+  ): void {
     const waiting = ids.map((id, sequence) => ({
       work: { ...work, requestId: id, args: ['KLOCK', 'a', id] },
       ticket: { term: 1, sequence, sinceMs: 0 },
@@ -384,12 +389,28 @@ describe('QueueChecker', () => {
 
   test.each([
     ['a client that overtakes another one', 'second', 'w2'],
-    ['a newcomer that overtakes the queue', 'second', acquiredId],
     ['a newcomer with WAIT that overtakes the queue', 'second', 'w3'],
     ['a waiter that returns and overtakes an earlier one', 'w2', 'w3'],
-    ['a former waiter without WAIT that overtakes the queue', 'w1', acquiredId],
   ])('detects %s', (_, owner, requestId) => {
     expect(() => grant(owner, requestId, ['w1', 'w2'])).toThrow('in the order of the queue');
+  });
+
+  test('accepts one poller that passes the queue, but no second one', () => {
+    const checker = new QueueChecker(bookOf());
+    grant('poller', acquiredId, ['w1'], 1, checker);
+    expect(() => grant('other', acquiredId, ['w1'], 1, checker)).toThrow('twice in a row');
+    grant('first', 'w1', ['w1', 'w2'], 1, checker);
+    expect(() => grant('third', acquiredId, ['w2'], 1, checker)).not.toThrow();
+  });
+
+  test('detects a lock that stays free although a client waits', () => {
+    const checker = new QueueChecker(bookOf());
+    const waiting = [{ work: { requestId: 'w1', db: 0, args: ['KLOCK', 'a'] } }] as never;
+    const view = { waiting, tickMs: 50, isFree: () => true, wasFlawlessSince: () => true };
+    const observe = (nowMicros: number) => checker.observeFree('node 1', { ...view, nowMicros });
+    observe(0);
+    observe(1_200_000);
+    expect(() => observe(1_500_000)).toThrow('never free for long');
   });
 
   test('detects a lock of a client that has stopped waiting', () => {

@@ -166,6 +166,10 @@ export class FindingChecker {
         const hasVotes = redlockKeys.some((key) => key === finding.key);
         return check(isHeld && hasVotes, 'an outvoted lease has votes, and stays', describe);
       }
+      case 'starving-poller': {
+        const isPolled = (this.#commands.get(finding.key)?.length ?? 0) >= 4;
+        return check(isPolled, 'a starving poller has asked for its lock', describe);
+      }
       case 'guard-does-not-fit': {
         const isTrue = isProgramKey(finding.key) || recent.some((it) => isHandover(finding, it));
         return check(isTrue, 'the guard fits locks with owners', describe);

@@ -85,6 +85,9 @@ export const generalInvariants = [
 
   // Waits.
   'locks are granted in the order of the queue',
+  'the queue is never passed twice in a row',
+  'a lock with a waiter is never free for long',
+  'waiters and pollers both get a busy lock',
   'a client that has stopped waiting gets no lock',
   'a queued wait gets exactly one result',
   'a wait that has ended neither holds nor gets the lock',
@@ -181,6 +184,7 @@ export const generalInvariants = [
   'Redlock lists that get votes cause no finding',
   'an outvoted lease has votes, and stays',
   'the guard fits locks with owners',
+  'a starving poller has asked for its lock',
   'an overlap had a second holder',
   'a late holder has lost its lease',
   'a late holder has sent a request',

@@ -22,8 +22,20 @@ interface Queued {
   readonly sinceMs: number;
 }
 
+interface FreeView {
+  readonly waiting: readonly Waiting[];
+  readonly nowMicros: number;
+  readonly tickMs: number;
+  /** False during a recovery period, which holds waiters back. */
+  isFree(db: number, key: string): boolean;
+  wasFlawlessSince(sinceMicros: number): boolean;
+}
+
+/** The longest turn of the pollers, and time for a slow disk and a slow clock. */
+const freeMsMax = 1_400;
+
 /**
- * Checks that clients get locks in the order in which they began to wait, that no newcomer
+ * Checks that clients get locks in the order in which they began to wait, that only a poller
  * overtakes them, and that a client which has stopped waiting doesn't get the lock.
  */
 export class QueueChecker {
@@ -36,6 +48,10 @@ export class QueueChecker {
   readonly #terms = new Map<string, { readonly term: number; readonly sinceMs: number }>();
   /** The last owners of each lock in the log of a node. */
   readonly #owners = new Map<string, readonly string[]>();
+  /** The locks in the log of a node whose last grant has passed their queue. */
+  readonly #passed = new Set<string>();
+  /** By node and partition, then by request id: since when the lock of a KLOCK has been free. */
+  readonly #freeSinceMicros = new Map<string, ReadonlyMap<string, number>>();
   /** The number of locks that clients have waited for and got. A run without any proves nothing. */
   servedCount = 0;
   leftCount = 0;
@@ -59,6 +75,24 @@ export class QueueChecker {
     this.#queues.set(name, queue);
   }
 
+  /** Checks how long the locks of a node's queue stay free. */
+  observeFree(name: string, view: FreeView): void {
+    const { waiting, nowMicros } = view;
+    const known = this.#freeSinceMicros.get(name);
+    if (known === undefined && waiting.length === 0) return;
+    const times = new Map<string, number>();
+    for (const { work } of waiting) {
+      const [command, key = ''] = work.args;
+      if (command !== 'KLOCK' || !view.isFree(work.db, key)) continue;
+      const sinceMicros = known?.get(work.requestId) ?? nowMicros;
+      times.set(work.requestId, sinceMicros);
+      const isBrief = nowMicros - sinceMicros <= 1_000 * (freeMsMax + view.tickMs);
+      const isExcused = isBrief || !view.wasFlawlessSince(sinceMicros);
+      check(isExcused, 'a lock with a waiter is never free for long', () => `${key} at ${name}`);
+    }
+    this.#freeSinceMicros.set(name, times);
+  }
+
   /** Checks the grants in entries that a leader has just written. */
   written(name: string, entries: readonly Entry[], waiting: readonly Waiting[]): void {
     const known = this.#queues.get(name) ?? new Map<string, Queued>();
@@ -66,7 +100,8 @@ export class QueueChecker {
     for (const { kind, payload, term, timeMs } of entries) {
       if (this.#terms.get(name)?.term !== term) this.#terms.set(name, { term, sinceMs: timeMs });
       // Those who already share a lock must be known before anybody waits for it.
-      if (kind !== 'effects' || (known.size === 0 && !payload.includes('shared'))) continue;
+      const isIdle = known.size === 0 && this.#passed.size === 0;
+      if (kind !== 'effects' || (isIdle && !payload.includes('shared'))) continue;
       for (const effect of decodeEffects(payload)) {
         if (effect.kind !== 'put' && effect.kind !== 'edit') continue;
         const { db, key } = keyOf(effect);
@@ -78,11 +113,21 @@ export class QueueChecker {
           // was busy. Without a ticket, it is a newcomer.
           const ticket = this.#findTicket(requestId, hold.owner);
           const grantedMs = holderOf(hold)?.sinceMs ?? 0;
+          const place = `${name} ${db} ${key}`;
+          const isPoller = ticket === undefined && !/^[ws]/.test(requestId);
+          if (!isPoller) this.#passed.delete(place);
           if (ticket === undefined && this.#mayHaveTicket(name, requestId, grantedMs)) continue;
           for (const [id, other] of known) {
             const isSameLock = other.db === db && other.key === key;
             const waitsStill = ids.has(id) && isSameLock && other.sinceMs < grantedMs;
             if (!waitsStill) continue;
+            if (isPoller) {
+              check(!this.#passed.has(place), 'the queue is never passed twice in a row', () => {
+                return `${hold.owner} gets ${key} at ${grantedMs}, but ${id} waits`;
+              });
+              this.#passed.add(place);
+              break;
+            }
             const isNext = ticket !== undefined && !isBefore(other.ticket, ticket);
             check(isNext, 'locks are granted in the order of the queue', () => {
               return `${hold.owner} gets ${key} at ${grantedMs}, but ${id} has waited longer`;

@@ -287,6 +287,15 @@ export class World {
         const waiting = node.process.router?.partitions.get(partition.id).queue.all ?? [];
         const { nowMs } = partition.keyspace;
         this.queues.observe(`${nodeId}:${partition.id}`, { waiting, nowMs });
+        this.queues.observeFree(`${nodeId}:${partition.id}`, {
+          waiting,
+          nowMicros: this.scheduler.nowMicros,
+          tickMs: this.profile.tickMs,
+          isFree: (db, key) =>
+            partition.keyspace.findStored(db, key) === undefined &&
+            partition.policies.recovery.findBeginMs(partition.keyspace) === undefined,
+          wasFlawlessSince: (sinceMicros) => this.health.wasFlawlessSince(sinceMicros),
+        });
         if (partition.raft.transferring) this.health.handoverAtMicros = this.scheduler.nowMicros;
         this.applications?.waits.observe(waiting);
         this.#trace?.look(nodeId, partition);
