@@ -6,7 +6,11 @@ import type { LockClient } from '../adapters/lock-client.ts';
 import { startTarget, targetKind } from '../harness/target.ts';
 import { describeForwardedClient } from '../suites/cluster-suite.ts';
 import { describeLockClient } from '../suites/contract-suite.ts';
-import { describeDatabaseList, describeRedlockList } from '../suites/redlock-list-suite.ts';
+import {
+  describeDatabaseList,
+  describeListOfClientPorts,
+  describeRedlockList,
+} from '../suites/redlock-list-suite.ts';
 import { describePhp } from './php-client.ts';
 
 /*
@@ -35,6 +39,7 @@ describePhp({ name, debianPackages: ['php-symfony-lock'] }, (clientOf) => {
   describeDatabaseList(onPhpredis, { lacksTimeout: true });
   describeDatabaseList(onPredis);
   describeRedlockList(onPredis);
+  describeListOfClientPorts(onPredis, {});
   describeSharedLocks(shared, onPhpredis);
 });
 

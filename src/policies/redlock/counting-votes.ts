@@ -6,19 +6,12 @@ import type { CommandHooks, KeyContext } from '../../commands/context.ts';
 import { nodeOfGrant } from '../../keyspace/grant.ts';
 import type { Lease } from '../../keyspace/lease.ts';
 import { type ErrorReply, encodeReply, type Reply } from '../../resp/reply.ts';
-import { redlock4Scripts, redlock5Scripts } from '../../script/known-scripts.ts';
 import { Ballot } from './ballot.ts';
 import { hasOwnerLength, mayBeUnique } from './levels.ts';
+import { findLibrary } from './library-scripts.ts';
 import { findHeldWithoutVotes, findUnfitLock, OTHER_PORT, OUTDATED } from './port-refusals.ts';
-import {
-  idOf,
-  type Library,
-  type LockRequest,
-  startsVotes,
-  type View,
-  VoteMask,
-} from './vote-mask.ts';
-import { findRecord } from './vote-record.ts';
+import { idOf, type LockRequest, startsVotes, type View, VoteMask } from './vote-mask.ts';
+import { findRecord, forgetSingleVote } from './vote-record.ts';
 
 /*
  * Applies the rule of `votes.ts` to commands and scripts that name a unique owner.
@@ -42,17 +35,6 @@ type LockArguments = Pick<LockRequest, 'keys' | 'values' | 'library'>;
 const REAL: View = { kind: 'real' };
 const OWN: View = { kind: 'own' };
 
-/**
- * The scripts of node-redlock 4 and 5, and of their forks. Many programs share those of older
- * versions.
- */
-const libraries: ReadonlyMap<ByteString, Library> = new Map([
-  ...redlock4Scripts.map(({ sha1 }) => [sha1, 'unique'] as const),
-  // The script with which redlock 4.0.0 acquires a lock. Votes then apply to all other scripts.
-  ['d01fb69e6ecc8bad3ca9bacba9f4f9e96862313f', 'unique'],
-  ...redlock5Scripts.map(({ sha1 }) => [sha1, 'one-hold'] as const),
-]);
-
 /** Returns the command with the rule applied to it, if it can name the owner of a lock. */
 export function countingVotes(command: Command): Command {
   if (command.runs !== 'keys' || command.namesOwner === undefined) return command;
@@ -74,7 +56,8 @@ export const runScriptCountingVotes: CommandHooks['runScript'] = (context, sha1,
   const { keys, argv } = call;
   // Some libraries pass the owner as a key.
   const values = argv.length > 0 ? argv : keys;
-  return runCountingVotes(context, { keys, values, library: libraries.get(sha1) }, run);
+  const library = findLibrary(context, sha1, keys[0] ?? '');
+  return runCountingVotes(context, { keys, values, library }, run);
 };
 
 /** @param run runs the request; it may be called up to seven times, and again after a KFORCE */
@@ -91,6 +74,10 @@ function runCountingVotes(
   );
   if (owners.length === 0 && !isOnPort) return run();
   const request = { context, nodeId, keys, values, owners, library };
+  if (library === 'after-quorum') {
+    const { keyspace, db } = context;
+    for (const owner of owners) forgetSingleVote(keyspace, { db, key: keys[0] ?? '', owner });
+  }
   const counts = (key: ByteString): boolean =>
     isOnPort || startsVotes(request, key) || hasVotes(request, key);
   if (!keys.some(counts)) return run();

@@ -7,6 +7,7 @@ import type { KeyMask } from '../../keyspace/effect-recorder.ts';
 import { idWithNode, nodeOfGrant } from '../../keyspace/grant.ts';
 import { type Lease, leaseOf } from '../../keyspace/lease.ts';
 import { isHeldBy, standInFor, withoutStake } from './levels.ts';
+import type { Library } from './library-scripts.ts';
 import { findRecord, findTally, type Tally } from './vote-record.ts';
 import { type Arrival, awaitsRelease, hasVote, isHold } from './votes.ts';
 
@@ -19,13 +20,6 @@ import { type Arrival, awaitsRelease, hasVote, isHold } from './votes.ts';
  * finds the real key taken, by its own owner. A server at node 2 would have no key, so the key is
  * *disputed*. A second run sees it as missing, and replies OK.
  */
-
-/** What is certain about the library that has sent a script. */
-export type Library =
-  /** It always creates a random owner itself. */
-  | 'unique'
-  /** In addition, it never uses an owner again after it has sent a release. */
-  | 'one-hold';
 
 /** A command or script that may acquire, extend or release locks. */
 export interface LockRequest {
@@ -71,11 +65,12 @@ export interface UsedKey extends Pick<Lease, 'db' | 'key'> {
   isWritten: boolean;
 }
 
-/** Returns whether the owners of a key are unique: by the port, node-redlock or the setting. */
+/** Returns whether the owners of a key are unique: by the port, the library or the setting. */
 export function startsVotes({ context, library }: LockRequest, key: ByteString): boolean {
   if (key.length > limits.uniqueKeyBytesMax) return false;
   if (context.caller.usesRedlockPort === true) return true;
-  return library !== undefined || context.server.uniqueOwners?.(key, context.meter) === true;
+  const createsOwner = library === 'unique' || library === 'one-hold';
+  return createsOwner || context.server.uniqueOwners?.(key, context.meter) === true;
 }
 
 /** The keys as one run of a request sees them. */

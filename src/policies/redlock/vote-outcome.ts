@@ -153,8 +153,8 @@ function outcomeOfWish(
   const onlyAddsVote = mask.appearsFree(used);
   // A replacement: `SET key B IFEQ A` stores another owner, and no majority can bring A back.
   const isReplaced = stake === undefined;
-  // A last release: node-redlock 5 never uses an owner again, so no release of it can be too old.
-  const isLastRelease = isRelease && library === 'one-hold';
+  // A last release: node-redlock 5 and redlock-rb never use an owner again, so it can't be too old.
+  const isLastRelease = isRelease && (library === 'one-hold' || library === 'last-release');
 
   const wish = { level: asked, isAcquisition, onlyAddsVote, isFinal: isReplaced || isLastRelease };
   const votes = cast(earlier.votes, mask.arrival, wish);

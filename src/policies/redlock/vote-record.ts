@@ -120,6 +120,13 @@ export function storeTally(keyspace: Keyspace, tally: Tally, ageMs = 0): void {
   keyspace.putInternal(db, name, encode(tally, keptUntilMs), Math.min(dueMs, reportMs));
 }
 
+/** Lets the lease of an owner that has acquired through only one node continue without votes. */
+export function forgetSingleVote(keyspace: Keyspace, subject: Subject): void {
+  const tally = findTally(keyspace, subject, keyspace.peek(subject.db, subject.key));
+  if (tally?.isStored !== true || tally.votes.isList) return;
+  keyspace.deleteInternal(keyspace.committed.hiddenDatabaseOf(subject.db), recordNameOf(subject));
+}
+
 /**
  * Renews a record that is due, for as long as its owner holds the lock. So any command may extend
  * or delete the lease without a change of the record.

@@ -16,7 +16,7 @@ import { isCarelessKey, isProgramKey } from '../clients/programs.ts';
 import type { SentRequest } from '../world/sim-socket.ts';
 import type { LeaseBook, Version } from './lease-book.ts';
 import { check, couldFail } from './violation.ts';
-import { redlockKeys } from './vote-checker.ts';
+import { libraryKeys, redlockKeys } from './vote-checker.ts';
 
 export interface FindingCheckerOptions {
   readonly book: LeaseBook;
@@ -163,7 +163,7 @@ export class FindingChecker {
       }
       case 'outvoted-release': {
         const isHeld = recent.some(({ lease }) => lease !== undefined);
-        const hasVotes = redlockKeys.some((key) => key === finding.key);
+        const hasVotes = [...redlockKeys, ...libraryKeys].some((key) => key === finding.key);
         return check(isHeld && hasVotes, 'an outvoted lease has votes, and stays', describe);
       }
       case 'starving-poller': {

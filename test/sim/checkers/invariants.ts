@@ -136,6 +136,8 @@ export const generalInvariants = [
   'the release of a holder succeeds',
   'a released lock is free',
   'a lost lock is never extended',
+  'a known library keeps its lease on the client ports',
+  'a known library with one address frees its lock',
   'a majority has a token',
   'a minority has no token',
   "a list's tokens increase",

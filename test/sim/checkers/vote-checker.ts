@@ -3,6 +3,7 @@ import { nodeOfGrant } from '../../../src/keyspace/grant.ts';
 import type { Lease } from '../../../src/keyspace/lease.ts';
 import { recordNameOf } from '../../../src/policies/redlock/vote-record.ts';
 import { stringsOf } from '../clients/collection-request.ts';
+import type { Invariant } from './invariants.ts';
 import type { LeaseBook } from './lease-book.ts';
 import type { Span } from './reply-checker.ts';
 import { check } from './violation.ts';
@@ -12,6 +13,9 @@ export const setKey = 'redlock:set';
 
 /** The keys with unique owners. Clients that use `KLOCK` compete for the first one. */
 export const redlockKeys = ['redlock:0', 'redlock:1', setKey] as const;
+
+/** The locks of Symfony and redlock-rb, which get votes only because of their scripts. */
+export const libraryKeys = ['library:set', 'library:string'] as const;
 
 export interface Claim {
   readonly key: string;
@@ -45,7 +49,7 @@ export class VoteChecker {
         const holder = this.#holders.get(effect.key);
         if (holder === undefined) continue;
         const isTrusted = holder.untilMicros > this.#nowMicros();
-        check(!isTrusted, 'a quorum keeps its lease', () => `${effect.kind} of ${holder.owner}`);
+        check(!isTrusted, keepsLease(effect.key), () => `${effect.kind} of ${holder.owner}`);
       } else if (
         effect.kind === 'put' &&
         effect.minted &&
@@ -67,7 +71,7 @@ export class VoteChecker {
 
   /** Records that a client relies on its lock from now on. */
   holds({ key, owner }: Claim, untilMicros: number): void {
-    check(this.#ownerOf(key) === owner, 'a quorum keeps its lease', () => {
+    check(this.#ownerOf(key) === owner, keepsLease(key), () => {
       return `${owner} has a quorum for ${key}, but the owner is ${this.#ownerOf(key)}`;
     });
     this.#holders.set(key, { owner, untilMicros });
@@ -114,7 +118,10 @@ export class VoteChecker {
 
   /** Checks that the lease has ended, after the client has released all that it needs to. */
   isFree({ key, owner }: Claim): void {
-    check(this.#ownerOf(key) !== owner, 'a released lock is free', () => owner);
+    const invariant = isLibraryKey(key)
+      ? 'a known library with one address frees its lock'
+      : 'a released lock is free';
+    check(this.#ownerOf(key) !== owner, invariant, () => owner);
   }
 
   #ownerOf(key: string): string | undefined {
@@ -131,6 +138,16 @@ export class VoteChecker {
     const versions = this.#book.versionsBetween(key, readAtMicros, answeredAtMicros);
     return versions.flatMap(({ lease }) => lease ?? []);
   }
+}
+
+function isLibraryKey(key: string): boolean {
+  return libraryKeys.some((each) => each === key);
+}
+
+function keepsLease(key: string): Invariant {
+  return isLibraryKey(key)
+    ? 'a known library keeps its lease on the client ports'
+    : 'a quorum keeps its lease';
 }
 
 function ownerOf(lease: Lease): string {

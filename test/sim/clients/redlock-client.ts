@@ -365,7 +365,7 @@ export class RedlockClient {
   }
 }
 
-function outcomeOf(args: readonly string[], reply: Reply): boolean | undefined {
+export function outcomeOf(args: readonly string[], reply: Reply): boolean | undefined {
   if (reply.kind !== 'error') {
     return reply.kind === 'simple' || (reply.kind === 'integer' && reply.value === 1);
   }

@@ -24,6 +24,7 @@ import { FlushClient } from './flush-client.ts';
 import { HeartbeatClient } from './heartbeat-client.ts';
 import { LateClient } from './late-client.ts';
 import { LateLockClient } from './late-lock-client.ts';
+import { LibraryClient } from './library-client.ts';
 import { DatabaseListClient, PlainDelClient } from './list-clients.ts';
 import { LoginClient } from './login-client.ts';
 import { OverloadClient, type OverloadClientOptions } from './overload-client.ts';
@@ -135,6 +136,9 @@ export function otherClients(options: TrafficOptions): readonly OtherClient[] {
       usesRedlockPort: !profile.hasUniqueOwners,
     };
     clients.push(new RedlockClient({ ...connection(clients.length), ...own }));
+    if (at === 0) continue;
+    const library = { checker, nodeCount: profile.nodeCount };
+    clients.push(new LibraryClient({ ...connection(clients.length), ...library }));
   }
   for (let at = 0; at < profile.heartbeatClientCount; at += 1) {
     clients.push(new HeartbeatClient({ ...connection(clients.length), drift: profile.drift }));
