@@ -5,8 +5,8 @@ import { encodeControl } from './control-message.ts';
 import type { Health } from './health.ts';
 
 /*
- * Some replies speak for the subscribers of all nodes, and don't wait for a node that is frozen or
- * cut off. That node is told when it is back, and closes the subscribers that it had meanwhile:
+ * Some replies speak for the subscribers of all nodes, and don't wait for a node that seems to be
+ * down. That node is told when it is back, and closes the subscribers that it had meanwhile:
  *
  * - PUBSUB NUMSUB hasn't counted them, so portalocker may have given their lock to another worker.
  * - CONFIG SET has turned on key events, and the node may apply the missed changes before it learns

@@ -6,20 +6,22 @@ import type { LeftOutNodes } from './left-out.ts';
 import type { PeerQuestions } from './peer-questions.ts';
 
 /*
- * Counts the subscribers of all nodes (PUBSUB NUMSUB), for clients that see a single server.
+ * Counts the subscribers of all nodes (PUBSUB NUMSUB).
  *
  * portalocker's lock depends on this count: a worker subscribes to the lock's channel, and holds
  * the lock if it is the only subscriber. Each count asks the peers again, so of two workers that
  * subscribe through different nodes, the later one always sees the other.
  *
- * The subscribers of a node that doesn't answer aren't counted, as after a failover of Redis. That
- * node closes them when it is back (`left-out.ts`). A majority must answer, so that only one side
- * of a split can count.
+ * A frozen or cut-off node may have the holder, so the count fails without its answer. Only a node
+ * whose port refuses connections is left out, because its subscribers have ended with its process.
+ * A firewall can look the same. So that node closes its subscribers when it is back
+ * (`left-out.ts`), and a majority must answer, so that only one side of a split can count.
  */
 
 interface Peers {
   readonly questions: Pick<PeerQuestions, 'ask'>;
   readonly leftOut: Pick<LeftOutNodes, 'add'>;
+  readonly isStopped: (nodeId: number) => boolean;
 }
 
 const TOO_MANY_CHANNELS = ownError(
@@ -29,12 +31,13 @@ const TOO_MANY_CHANNELS = ownError(
 
 const NO_ANSWERS = ownError(
   'unavailable',
-  "CLUSTERDOWN can't count the subscribers, because other nodes don't answer",
+  "CLUSTERDOWN can't count the subscribers, because a node doesn't answer; " +
+    "see 'fencepost cluster status'",
 );
 
 /** Replies as PUBSUB NUMSUB does. */
 export function countSubscribers(
-  { questions, leftOut }: Peers,
+  { questions, leftOut, isStopped }: Peers,
   voters: readonly ReplicaId[],
   channels: readonly ByteString[],
   reply: (reply: Reply) => void,
@@ -43,7 +46,8 @@ export function countSubscribers(
     topic: 'subscribers',
     args: channels,
     waitMsMax: limits.leaderWaitMs,
-    isEnough: ({ byNode }) =>
+    isEnough: ({ byNode, silentIds }) =>
+      silentIds.every(isStopped) &&
       2 * voters.filter((id) => byNode.has(nodeOf(id))).length > voters.length,
     done: ({ byNode, silentIds }, isComplete) => {
       if (!isComplete) return reply(NO_ANSWERS);

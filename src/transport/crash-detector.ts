@@ -10,8 +10,6 @@ interface Watched {
   /** Identifies the peer's process. */
   readonly instance: string;
   hasIncoming: boolean;
-  /** Whether the last attempt to dial the peer was refused. */
-  isRefused: boolean;
   /** Whether the process has seemed to have ended since its last handshake. */
   isSuspected: boolean;
   /** Suspicions aren't reported before this time, because the last one was wrong. */
@@ -30,6 +28,8 @@ interface Watched {
 export class CrashDetector {
   readonly #options: CrashDetectorOptions;
   readonly #peers = new Map<number, Watched>();
+  /** The peers that have refused the last attempt to dial them, also before any handshake. */
+  readonly #refusingIds = new Set<number>();
 
   constructor(options: CrashDetectorOptions) {
     this.#options = options;
@@ -41,7 +41,7 @@ export class CrashDetector {
     const peer = known?.instance === instance ? known : this.#watch(nodeId, instance);
     if (peer.isSuspected) peer.quietUntilMs = this.#options.monotonicMs() + limits.falseAlarmMs;
     peer.isSuspected = false;
-    peer.isRefused = false;
+    this.#refusingIds.delete(nodeId);
     peer.hasIncoming ||= direction === 'incoming';
   }
 
@@ -54,10 +54,15 @@ export class CrashDetector {
 
   /** Records that an attempt to dial the peer failed, and whether it was refused. */
   dialFailed(nodeId: number, isRefused: boolean): void {
+    if (isRefused) this.#refusingIds.add(nodeId);
+    else this.#refusingIds.delete(nodeId);
     const peer = this.#peers.get(nodeId);
-    if (peer === undefined) return;
-    peer.isRefused = isRefused;
-    this.#maybeReport(nodeId, peer);
+    if (peer !== undefined) this.#maybeReport(nodeId, peer);
+  }
+
+  /** Returns whether the process of a peer seems to have ended, or has never started. */
+  isStopped(nodeId: number): boolean {
+    return this.#refusingIds.has(nodeId) && this.#peers.get(nodeId)?.hasIncoming !== true;
   }
 
   #watch(nodeId: number, instance: string): Watched {
@@ -68,7 +73,6 @@ export class CrashDetector {
     const peer = {
       instance,
       hasIncoming: false,
-      isRefused: false,
       isSuspected: false,
       quietUntilMs: Number.NEGATIVE_INFINITY,
     };
@@ -77,7 +81,7 @@ export class CrashDetector {
   }
 
   #maybeReport(nodeId: number, peer: Watched): void {
-    if (peer.hasIncoming || !peer.isRefused || peer.isSuspected) return;
+    if (!this.isStopped(nodeId) || peer.isSuspected) return;
     peer.isSuspected = true;
     if (this.#options.monotonicMs() >= peer.quietUntilMs) this.#options.onCrashed(nodeId);
   }

@@ -89,6 +89,11 @@ export class Transport implements TransportPort {
     }
   }
 
+  /** See `CrashDetector.isStopped`. */
+  isStopped(nodeId: number): boolean {
+    return this.#context.crashes.isStopped(nodeId);
+  }
+
   send(nodeId: number, packet: Packet): boolean {
     return this.#dialled.get(nodeId)?.send(packet) ?? false;
   }

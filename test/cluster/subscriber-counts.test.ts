@@ -12,7 +12,8 @@ const ids = [1, 2, 3];
 /** Three nodes. Node n has 10^n subscribers of the channel `a`. */
 function threeNodes() {
   const state = { nowMs: 0, down: new Set<number>(), inFlight: [] as [number, Buffer][] };
-  const leftOut = new Set<number>();
+  const [leftOut, stopped] = [new Set<number>(), new Set<number>()];
+  const isStopped = (id: number) => stopped.has(id);
   const health = {
     stateOf: (id: number) => (state.down.has(id) ? ('down' as const) : ('up' as const)),
   };
@@ -45,10 +46,10 @@ function threeNodes() {
     const replies: Reply[] = [];
     const [questions] = nodes;
     const done = (reply: Reply) => replies.push(reply);
-    if (questions) countSubscribers({ questions, leftOut }, voters, channels, done);
+    if (questions) countSubscribers({ questions, leftOut, isStopped }, voters, channels, done);
     return replies;
   };
-  return { state, pass, count, leftOut };
+  return { state, pass, count, leftOut, stopped };
 }
 
 const countOf = (count: number) => [array([bulk('a'), integer(count)])];
@@ -70,20 +71,38 @@ test('a lost question is repeated', () => {
   expect(replies).toEqual(countOf(1_110));
 });
 
-test('the subscribers of a node that is down do not count, and it is told so', () => {
-  const { state, pass, count, leftOut } = threeNodes();
+const failure = [{ kind: 'error', text: expect.stringMatching(/^CLUSTERDOWN/) }];
+
+test.each([
+  { outcome: 'is counted if it returns in time', returns: true, expected: countOf(1_110) },
+  { outcome: 'makes the count fail', returns: false, expected: failure },
+])('an unreachable node $outcome', ({ returns, expected }) => {
+  const { state, pass, count } = threeNodes();
   state.down.add(3);
+  const replies = count('a');
+  pass(limits.leaderWaitMs / 2);
+  if (returns) state.down.clear();
+  pass(timing.controlRetryMs);
+  pass(limits.leaderWaitMs);
+  expect(replies).toMatchObject(expected);
+});
+
+test('the subscribers of a node that seems to have stopped do not count, and it is told so', () => {
+  const { state, pass, count, leftOut, stopped } = threeNodes();
+  state.down.add(3);
+  stopped.add(3);
   const replies = count('a');
   pass(0);
   expect([replies, [...leftOut]]).toEqual([countOf(110), [3]]);
 });
 
 test('a node without a majority returns an error instead of its own count', () => {
-  const { state, pass, count } = threeNodes();
+  const { state, pass, count, stopped } = threeNodes();
   state.down.add(2).add(3);
+  stopped.add(2).add(3);
   const replies = count('a');
   pass(limits.leaderWaitMs);
-  expect(replies).toMatchObject([{ kind: 'error', text: expect.stringMatching(/^CLUSTERDOWN/) }]);
+  expect(replies).toMatchObject(failure);
 });
 
 test('the channels that are being counted have a limit', () => {

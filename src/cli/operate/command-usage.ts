@@ -160,8 +160,8 @@ const omittedFeatures: Partial<Record<RedisFamily, string>> = {
 };
 
 const COUNTS_SUBSCRIBERS =
-  'needs --cluster-enabled no to count the subscribers of all nodes: otherwise a lock that ' +
-  'relies on it, such as that of portalocker, gets one holder per node';
+  'counts only one node with --cluster-enabled yes, so a lock that relies on it, such as that ' +
+  'of portalocker, then gets one holder per node';
 
 const COUNTS_VOTERS =
   'counts the other nodes: a program that confirms its lock with it gets none from a single node';

@@ -347,13 +347,17 @@ const pubsubNumsub: Command = {
 };
 
 /**
- * A client that sees a single server expects all subscribers. A client of Redis Cluster asks every
- * node and adds up the counts. Scripts and transactions can't wait for other nodes.
+ * A client of one server expects all subscribers, and a client of Redis Cluster adds up the counts
+ * of the nodes. With `cluster-enabled auto`, both look the same, and too high a count is the safe
+ * error for a lock. Scripts and transactions can't wait for other nodes.
  */
 function countsAllNodes(context: CommandContext): context is SessionContext {
   if (!clusterOf(context.server).enabled) return false;
   const { within = 'nothing' } = context;
-  return within === 'nothing' && modeOf(context) === 'standalone';
+  if (within !== 'nothing') return false;
+  return (
+    modeOf(context) !== 'cluster' || context.server.settings?.text('cluster-enabled') !== 'yes'
+  );
 }
 
 /** redis.io/commands/pubsub-numpat */

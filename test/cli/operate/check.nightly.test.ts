@@ -114,7 +114,7 @@ describe.skipIf(lacks('redis'))('fencepost check', () => {
     await redis.send('PUBSUB', 'NUMSUB', 'report');
     const { code, stdout } = await runMain(['check', url]);
     expect(code).toBe(0);
-    expect(stdout).toMatch(/^PUBSUB NUMSUB +1 .*portalocker, gets one holder per node$/m);
+    expect(stdout).toMatch(/^PUBSUB NUMSUB +1 .*portalocker, then gets one holder per node$/m);
     expect(stdout).toMatch(/^No blocker so far, unless a lock counts subscribers/m);
   });
 

@@ -30,15 +30,6 @@ test('a waiter on any node gets the key events that a library has just turned on
   }
 });
 
-test('PUBSUB NUMSUB counts the subscribers of all nodes', async () => {
-  const subscribers = await Promise.all(group.ids.map((id) => group.connect(id)));
-  for (const subscriber of subscribers) await subscriber.send('SUBSCRIBE', 'lock');
-  for (const id of group.ids) {
-    expect(await group.ask(id, 'PUBSUB', 'NUMSUB', 'lock', 'free')).toEqual(['lock', 3, 'free', 0]);
-  }
-  for (const subscriber of subscribers) subscriber.close();
-});
-
 test('changes through all nodes at once leave one value', async () => {
   for (let round = 0; round < 10; round += 1) {
     const set = (id: number) => group.ask(id, 'CONFIG', 'SET', 'guard-locks', `${round}:${id}:*`);
@@ -48,24 +39,13 @@ test('changes through all nodes at once leave one value', async () => {
   }
 });
 
-test.each([
-  [
-    ['PUBSUB', 'NUMSUB', 'lock'],
-    ['lock', 0],
-  ],
-  [['CONFIG', 'SET', 'notify-keyspace-events', 'KEA'], 'OK'],
-])('a frozen node closes its subscribers after %j has left it out', async (request, reply) => {
+test('a frozen node closes its subscribers if key events have begun without it', async () => {
   const subscriber = await group.connect(follower);
-  const other = await group.connect(follower);
   await subscriber.send('SUBSCRIBE', 'lock');
-  await other.send('SUBSCRIBE', 'other');
   await group.inject('frozen', follower);
-  expect(await group.ask(leader, ...request)).toEqual(reply);
+  expect(await group.ask(leader, 'CONFIG', 'SET', 'notify-keyspace-events', 'KEA')).toBe('OK');
   await group.heal();
   await expect.poll(() => subscriber.isOpen).toBe(false);
-  // A count concerns only its channels.
-  if (request[0] === 'PUBSUB') expect(await other.send('PING')).toEqual(['pong', '']);
-  else await expect.poll(() => other.isOpen).toBe(false);
 });
 
 test('a frozen node gets a change when it resumes, and one that restarts is named', async () => {
