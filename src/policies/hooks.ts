@@ -33,7 +33,7 @@ import { renewRecord } from './redlock/vote-record.ts';
  *   abortsRequest                        redlock: an error of the port undoes the whole request
  *   judge                                late: drops the request if a newer write has overtaken it
  *                                        recovery: refuses a lock that an old holder may still have
- *   observe                              redlock, then doctor: report faults, and change nothing
+ *   observe                              redlock, then doctor: report faults, and change no lease
  *   counted                              late: records the writes
  *   pollersPassed                        doctor: reports pollers that a lock's queue starves
  *   applied           every replica      late, then doctor: follow the log
@@ -126,15 +126,19 @@ export class Policies implements CommandHooks {
     return late ?? this.recovery.judge(context, request.work, firstEffect);
   }
 
-  /** Adds notes about a request to the turn. If this throws, the caller must remove them. */
+  /**
+   * Adds notes about a request to the turn. If this throws, the caller must remove them. Returns
+   * the reply, or an error that explains a refusal.
+   */
   observe(
     context: PolicyContext,
     request: FinishedRequest,
     reply: Reply,
     firstEffect: number,
-  ): void {
+  ): Reply {
     const { work, command } = request;
-    if (!('caller' in work)) return;
+    if (!('caller' in work)) return reply;
+    const isRefused = context.keyspace.effectCount === firstEffect;
     const isPlain = work.kind === 'command' && command !== undefined && !request.mayWait;
     const report = isPlain
       ? this.#detector.check(
@@ -148,6 +152,7 @@ export class Policies implements CommandHooks {
       : undefined;
     this.#dryRun ??= new DryRun(context);
     this.doctor.examine(this.#keyspace, work, request.delay.earliestMs, this.#dryRun, report);
+    return (isRefused && report && this.#detector.explain(context, report)) || reply;
   }
 
   /** Called once the run of a request is final. */

@@ -6,7 +6,7 @@ import { clusterOf, findRedlockAddress } from '../../commands/server/cluster-vie
 import { isExtension, isKeyEffect } from '../../keyspace/effect.ts';
 import { holderOf } from '../../keyspace/grant.ts';
 import type { Lease } from '../../keyspace/lease.ts';
-import type { Reply } from '../../resp/reply.ts';
+import type { ErrorReply, Reply } from '../../resp/reply.ts';
 import type { PolicyContext } from '../context.ts';
 import { hasComparison } from '../doctor/call.ts';
 import { type Copies, sameAttemptMs } from '../doctor/copies.ts';
@@ -14,6 +14,7 @@ import { HashLists } from '../doctor/hash-lists.ts';
 import { looksLikeData } from '../doctor/owners.ts';
 import type { RedlockProblem, RedlockReport } from '../doctor/wording.ts';
 import { isHeldBy, mayBeUnique } from './levels.ts';
+import { type ListRequest, RefusedLists } from './refused-lists.ts';
 import { findTally } from './vote-record.ts';
 import { hasVote } from './votes.ts';
 
@@ -39,6 +40,7 @@ export class RedlockDetector {
   /** The last such request for each lock. */
   readonly #repeats = new RecentMap<ByteString, Repeat>(limits.refusedLockCountMax);
   readonly #hashLists = new HashLists();
+  readonly #refusedLists = new RefusedLists();
 
   /** Called after each command. Returns the lock and the problem, if there is one. */
   check(
@@ -55,6 +57,7 @@ export class RedlockDetector {
     const hashList = nodeId !== 0 && this.#hashLists.check(context, args, firstEffect);
     if (hashList) return hashList;
     const isRefused = keyspace.effectCount === firstEffect;
+    if (isRefused && commandName !== 'set') this.#noteMiss(context, args);
     if (isRefused ? !mayBeRefusal(reply) : !mayBeRepeat(context, firstEffect)) return undefined;
     // A client repeats a handover through another node, and meets the owner that it has set.
     if (isRefused && commandName === 'set' && hasComparison(args)) return undefined;
@@ -82,6 +85,21 @@ export class RedlockDetector {
     const isListedAgain =
       isRefused && mayBeUnique(owner) && last.peerAddress !== repeat.peerAddress;
     return isListedAgain ? reportOf(context, lease, 'same-node') : undefined;
+  }
+
+  /** Returns the error that replaces the reply to a reported request without effects, if any. */
+  explain(context: PolicyContext, { lease, problem }: RedlockReport): ErrorReply | undefined {
+    if (problem !== 'client-port' || lease.type !== 'string') return undefined;
+    return this.#refusedLists.explain(listRequestOf(context, lease, lease.value));
+  }
+
+  /** Called for a script without effects. Only a release has just a key and an owner. */
+  #noteMiss(context: PolicyContext, args: readonly ByteString[]): void {
+    if (this.#refusedLists.isEmpty || args.length !== 5) return;
+    const { keyspace, db } = context;
+    const [, , , key = '', owner = ''] = args;
+    if (isHeldBy(keyspace.peek(db, key), owner)) return;
+    this.#refusedLists.noteMiss(listRequestOf(context, { db, key }, owner));
   }
 }
 
@@ -152,6 +170,14 @@ function reportOf({ server }: PolicyContext, lease: Lease, problem: RedlockProbl
   const addresses = voters.flatMap((node) => findRedlockAddress(node) ?? []);
   // A list of two nodes would stop working if either of them fails.
   return { lease, problem, addresses: addresses.length === voters.length ? addresses : [] };
+}
+
+function listRequestOf(
+  { caller, nodeId, keyspace }: PolicyContext,
+  { db, key }: Pick<Lease, 'db' | 'key'>,
+  owner: ByteString,
+): ListRequest {
+  return { name: `${hostOf(caller)} ${db} ${key}`, owner, nodeId, atMs: keyspace.nowMs };
 }
 
 function hostOf({ peerAddress }: Pick<Repeat, 'peerAddress'>): string {
