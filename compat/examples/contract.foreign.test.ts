@@ -2,7 +2,7 @@ import { setTimeout as delay } from 'node:timers/promises';
 import { describe, expect, onTestFinished, test } from 'vitest';
 import { TestAuthority } from '../../test/harness/certificates.ts';
 import type { Caller } from './driver.ts';
-import { prepareForms } from './forms.ts';
+import { prepareForms, prepareVariants } from './forms.ts';
 import { access, long, Node, short } from './node.ts';
 import { prepareOldestPython } from './oldest-python.ts';
 
@@ -12,7 +12,8 @@ import { prepareOldestPython } from './oldest-python.ts';
  */
 
 const crowd = Array.from({ length: 1_000 }, (_, at) => `app:order:${at}`);
-const forms = [...prepareForms(), ...prepareOldestPython()].filter(
+const newest = prepareForms();
+const forms = [...newest, ...prepareOldestPython(), ...prepareVariants(newest)].filter(
   ({ form }) => form !== 'redis-py',
 );
 
@@ -354,7 +355,7 @@ describe.each(forms)('the errors in $title', (form) => {
     for (const [settings, name, pattern] of [
       [{ password: 'wrong' }, 'app:job', /password/i],
       [{}, 'other:job', /permission/i],
-      [{ ca: stranger.cert }, 'app:job', /certificate/i],
+      [{ ca: stranger.cert }, 'app:job', /certificate|CertPath/i],
     ] as const) {
       const ending = await (await node.open(settings)).hold(name, long).ended;
       expect(ending).toMatchObject({ outcome: 'error', detail: expect.stringMatching(pattern) });

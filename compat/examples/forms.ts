@@ -34,12 +34,12 @@ export function prepareForms(): readonly Form[] {
  * Returns Go and Java with the oldest libraries that their files name, and with virtual threads.
  * go-redis 9.14.0 copies the first error of a pipeline to all its commands.
  */
-export function prepareVariants(): readonly Form[] {
+export function prepareVariants(forms: readonly Form[]): readonly Form[] {
   return [
     ...prepareGo('9.8.0'),
     ...prepareGo('9.14.0'),
     ...prepareJava('5.0.0'),
-    ...prepareVirtualThreads(),
+    ...forms.filter(({ form }) => form === 'java').flatMap(withVirtualThreads),
   ];
 }
 
@@ -89,7 +89,7 @@ function javaTarget(version = 'newest'): string {
 }
 
 /** Needs Java 21 or later among the installed JDKs, because the default one may be Java 17. */
-function prepareVirtualThreads(): readonly Form[] {
+function withVirtualThreads({ form, command }: Form): readonly Form[] {
   const title = 'Java with virtual threads';
   const folder = '/usr/lib/jvm';
   const home = (existsSync(folder) ? readdirSync(folder) : []).find((name) => {
@@ -97,8 +97,9 @@ function prepareVirtualThreads(): readonly Form[] {
     const release = existsSync(file) ? readFileSync(file, 'utf8') : '';
     return Number(/^JAVA_VERSION="(\d+)/m.exec(release)?.[1]) >= 21;
   });
-  if (home === undefined) reportSkipped(`${title}, which needs Java 21 in ${folder}`);
-  return (home === undefined ? [] : prepareJava()).map(({ form, command }) => {
-    return { title, form, command: [`${folder}/${home}/bin/java`, ...command.slice(1)] };
-  });
+  if (home !== undefined) {
+    return [{ title, form, command: [`${folder}/${home}/bin/java`, ...command.slice(1)] }];
+  }
+  reportSkipped(`${title}, which needs Java 21 in ${folder}`);
+  return [];
 }
