@@ -1,4 +1,4 @@
-import { readFileSync, writeFileSync } from 'node:fs';
+import { mkdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { pathToFileURL } from 'node:url';
 import { findFailure, lacks } from '../../test/harness/requirements.ts';
 import { buildDriver, canDescribe, reportSkipped } from '../adapters/driver-build.ts';
@@ -18,7 +18,8 @@ if (isSkipped) {
   describeSymfony(extractSection('Symfony'));
   describeRails(extractSection('Rails with Sidekiq'));
   describeDjango(extractSection('Django with Celery'));
-  describeSpring(extractSection('Spring'));
+  const spring = extractSection('Spring');
+  for (const version of ['3.4.0', '4.0.0']) describeSpring(spring, version);
   describeNest(extractSection('NestJS'));
 }
 
@@ -70,19 +71,26 @@ function describeDjango(section: Section): void {
   });
 }
 
-function describeSpring(section: Section): void {
+function describeSpring(section: Section, version: string): void {
   const { folder } = section;
   const read = (file: string): string => readFileSync(folder + file, 'utf8');
+  const target = `dist/${version}`;
+  mkdirSync(folder + target, { recursive: true });
+  // Maven takes no property for the version of a parent.
+  const project = read('pom.xml').replace(/(<parent>.*?<version>)[^<]+/s, `$1${version}`);
+  writeFileSync(`${folder}${target}/pom.xml`, project);
   writeFileSync(`${folder}dist/Application.java`, read('Application.java') + read('dist/1.java'));
+  const list = ['dependency:build-classpath', '-Dmdep.outputFile=classpath'];
   const source = {
-    language: 'Spring Boot',
+    language: `Spring Boot ${version}`,
     requirement: 'java' as const,
-    fetch: ['mvn', '-B', '-q', 'dependency:build-classpath', '-Dmdep.outputFile=dist/classpath'],
-    build: ['javac', '-cp', '@dist/classpath', '-d', 'dist', 'dist/Application.java'],
+    fetch: ['mvn', '-B', '-q', '-f', target, ...list],
+    build: ['javac', '-cp', `@${target}/classpath`, '-d', target, 'dist/Application.java'],
   };
   if (!buildDriver(source, pathToFileURL(folder).href)) return;
-  const classpath = `${folder}dist:${read('dist/classpath')}`;
-  describeSection(section, {
+  const classpath = `${folder}${target}:${read(`${target}/classpath`)}`;
+  const versioned = { ...section, heading: source.language };
+  describeSection(versioned, {
     command: ['java', '-XX:TieredStopAtLevel=1', '-cp', classpath, 'fencepost.Application'],
     locks: [{ kind: 'registry' }, { kind: 'shedlock' }],
   });

@@ -36,6 +36,7 @@ if (buildJavaDriver()) {
 
   describe("Redisson's traps", describeRedissonTraps);
   describe('the example for Jedis', describeJedis);
+  describe('the release in the example for Jedis', describeJedisRelease);
 }
 
 function describeRedissonTraps(): void {
@@ -125,5 +126,21 @@ function describeJedis(): void {
     const mistake = altered(jedis, wait, `waiter.eval(${script}, 1, key, owner);`);
     const worker = await startBehindRival(mistake);
     expect(await worker.nextLine()).toMatch(/^failed .*another worker holds the lock/);
+  });
+}
+
+function describeJedisRelease(): void {
+  const stage = useStage('shop:report');
+
+  test.for([
+    ['it releases although its connections have broken', jedis, 'ok', false],
+    ['negative control: the pool fails to', altered(jedis, 'releaser.', 'locks.'), 'failed', true],
+  ] as const)('%s', async ([, program, outcome, staysHeld]) => {
+    const worker = await stage.startWorker(program, 'server');
+    worker.start();
+    await worker.nextToken();
+    expect(await stage.disconnectWorkers()).toBeGreaterThan(0);
+    expect((await worker.finish()).split(' ')[0]).toBe(outcome);
+    expect((await stage.readToken()) !== undefined).toBe(staysHeld);
   });
 }

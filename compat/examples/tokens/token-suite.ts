@@ -169,6 +169,11 @@ export class Stage {
     this.#parts.proxy.resume();
   }
 
+  /** Closes the workers' connections, as a restart of the server does. Returns their number. */
+  disconnectWorkers(): Promise<unknown> {
+    return this.operator.send('CLIENT', 'KILL', 'TYPE', 'normal');
+  }
+
   async reset(): Promise<void> {
     this.resume();
     await this.operator.send('DEL', this.#key);
