@@ -49,7 +49,8 @@ test.each<[string, readonly Step[]]>([
   ['threads share an owner', [acquire, acquire, acquire, release]],
   ['such a thread repeats its release', [acquire, acquire, acquire, release, release]],
   ['such a thread extends too late', [acquire, acquire, acquire, remove, extend, extend]],
-  ['a client repeats its release twice', [acquire, acquire, release, release, release]],
+  ['a client repeats each request', [acquire, acquire, release, release]],
+  ['a client repeats its release twice', [acquire, release, release, release]],
 ])('behind a balancer, no order of three nodes gives an error if %s', (_, steps) => {
   const { ask } = start();
   const orders = ids.flatMap((a) => ids.flatMap((b) => ids.map((c) => [a, b, c])));
