@@ -33,6 +33,7 @@ from redis.retry import Retry
 
 _REPLY_SECONDS = 5  # A connection that owes a reply for this long has failed.
 _RELEASE_SECONDS = 10
+_HANG_SECONDS = 20
 _CLOSED = "this Locks is closed"
 _NOT_READY = (BlockingIOError, ssl.SSLWantReadError, ssl.SSLWantWriteError)
 
@@ -364,7 +365,10 @@ class _Session:
             self._submit(call)
             if self._is_closing:  # The thread may have ended.
                 raise RuntimeError(_CLOSED)
-            call.decided.acquire()
+            # The thread decides, unless it hangs in a lookup or in a provider of credentials.
+            limits = (max(0, call.acquire_end - _now()), _HANG_SECONDS)
+            if not any(call.decided.acquire(timeout=limit) for limit in limits):
+                raise redis.TimeoutError("no lock server replied: connecting takes too long")
             if not self.is_ours():
                 raise RuntimeError("the wait for the lock belongs to the parent process")
             if call.error:
@@ -395,7 +399,8 @@ class _Session:
     def close(self) -> None:
         if self.is_ours():
             self.begin_closing()
-            with self._closed:
+            if self._closed.acquire(timeout=_RELEASE_SECONDS + _HANG_SECONDS):
+                self._closed.release()  # for the next caller
                 if not self._protocol.calls:
                     self._thread.join()
 
@@ -405,7 +410,6 @@ class _Session:
 
     def _wake(self) -> None:
         if self._is_asleep and self.is_ours():
-            self._is_asleep = False
             with suppress(OSError):  # The thread has ended.
                 self._bell.send(b"!")
 
@@ -422,10 +426,11 @@ class _Session:
                         time.sleep(0.1)
             if self._connection:
                 self._connection.disconnect()  # In a child, this closes only its copy.
-        # gevent's threads survive a fork, so a child may have inherited waiting callers.
-        for call in [*self._protocol.calls, *self._inbox]:
-            if call.step in ("new", "KLOCK") and call.decided.locked():
-                call.decided.release()
+        if not self.is_ours():  # gevent's threads survive a fork, and so do waiting callers.
+            for call in [*self._protocol.calls, *self._inbox]:
+                if call.step in ("new", "KLOCK") and call.decided.locked():
+                    call.decided.release()
+            threading.Event().wait()  # If an inherited thread ends, Python prints a KeyError.
 
     def _update_calls(self) -> bool:
         """Returns whether the thread is still needed."""

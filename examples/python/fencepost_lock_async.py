@@ -30,6 +30,7 @@ from redis.exceptions import ClusterDownError, LockError, LockNotOwnedError, Try
 
 _REPLY_SECONDS = 5  # A connection that owes a reply for this long has failed.
 _RELEASE_SECONDS = 10
+_HANG_SECONDS = 20
 _CLOSED = "this Locks is closed"
 
 # This clock continues while the machine is suspended, which time.monotonic does only on Windows.
@@ -450,14 +451,17 @@ class _Session:
         """Lets redis-py connect and log in, and takes over the transport."""
         connection = _new_connection(self._pool, _REPLY_SECONDS)
         try:
-            if self._sentinels:  # redis-py's own search would start with the failed node again.
-                self._sentinels.rotate()
-                master = await _find_master(self._sentinels[0], self._pool.service_name)
-                await connection.connect_to(master)
-            else:
-                await connection.connect()
+            async with asyncio.timeout(_HANG_SECONDS):  # A provider of credentials may hang.
+                if self._sentinels:  # redis-py's own search would start with the failed node again.
+                    self._sentinels.rotate()
+                    master = await _find_master(self._sentinels[0], self._pool.service_name)
+                    await connection.connect_to(master)
+                else:
+                    await connection.connect()
             self.link = _Link(self, connection._writer)
             connection._reader = connection._writer = None
+        except TimeoutError:
+            raise redis.TimeoutError("connecting takes too long") from None
         finally:
             await connection.disconnect(nowait=True)
 
