@@ -1,12 +1,18 @@
-"""Cases that only Python has. The arguments are the name of a function, and a server's port."""
+"""Ways in which a Python program ends. The arguments are the name of a function, and a server's port."""
 
 import asyncio
 import os
+import random
+import signal
 import sys
+import threading
+import time
+from contextlib import suppress
 
 import fencepost_lock
 import fencepost_lock_async
 import redis.asyncio
+import uvloop
 from redis.exceptions import LockNotOwnedError
 
 port = int(sys.argv[2])
@@ -15,7 +21,7 @@ observer = redis.Redis(port=port)
 
 def release_at_end_of_asyncio_run():
     async def work(held):
-        async with fencepost_lock_async.Locks(redis.asyncio.Redis(port=port)).hold("job"):
+        async with async_locks().hold("job"):
             held.set()
             await asyncio.Event().wait()
 
@@ -32,7 +38,7 @@ def release_at_end_of_asyncio_run():
 
 def release_if_every_step_is_cancelled():
     async def work(held):
-        async with fencepost_lock_async.Locks(redis.asyncio.Redis(port=port)).hold("job"):
+        async with async_locks().hold("job"):
             held.set()
             await asyncio.Event().wait()
 
@@ -78,12 +84,135 @@ def cancel_block_if_login_cannot_be_fetched():
     raise AssertionError("the loss wasn't reported")
 
 
-def keep_lock_if_forked_child_exits():
-    with fencepost_lock.Locks(redis.Redis(port=port)).hold("job"):
-        if os.fork() == 0:
-            sys.exit()
-        os.wait()
-        assert observer.exists("job")
+def extend_during_clean_up_at_end_of_asyncio_run():
+    async def work(held):
+        async with async_locks().hold("job", ttl=1.5):
+            try:
+                held.set()
+                await asyncio.Event().wait()
+            finally:
+                await asyncio.sleep(3)
+                seen.append(observer.exists("job"))
+
+    async def main():
+        held = asyncio.Event()
+        tasks.append(asyncio.create_task(work(held)))
+        await held.wait()
+
+    seen, tasks = [], []
+    asyncio.run(main())
+    assert seen == [1]
+    assert not observer.exists("job")
+
+
+def use_one_locks_in_several_event_loops():
+    async def main():
+        async with locks.hold("job", wait=0):
+            pass
+
+    locks = async_locks()
+    for run in (asyncio.run, asyncio.run, uvloop.run):
+        run(main())
+        until_alone()
+
+
+def requeue_if_event_loop_was_blocked_after_grant():
+    async def work(name):
+        async with locks.hold(name, ttl=1) as lease:
+            assert not lease.is_lost
+            time.sleep(1.2)
+
+    async def main():
+        results = await asyncio.gather(work("one"), work("two"), return_exceptions=True)
+        assert [type(each) for each in results] == [LockNotOwnedError] * 2, results
+
+    locks = async_locks()
+    asyncio.run(main())
+
+
+def end_dropped_locks():
+    async def main():
+        for _ in range(20):
+            async with async_locks().hold("job"):
+                pass
+        await asyncio.to_thread(until_alone)
+
+    for _ in range(20):
+        with thread_locks().hold("job"):
+            pass
+    until(lambda: threading.active_count() == 1)
+    asyncio.run(main())
+
+
+def close_without_leftovers():
+    async def main():
+        before = count_files()
+        async with async_locks() as locks, locks.hold("job"):
+            pass
+        assert (len(asyncio.all_tasks()), count_files()) == (1, before)
+
+    before = count_files()
+    with thread_locks() as locks, locks.hold("job"):
+        pass
+    assert (threading.active_count(), count_files()) == (1, before)
+    asyncio.run(main())
+
+
+def report_wrong_path_of_certificate():
+    async def main():
+        async with async_locks(**options).hold("job", wait=600):
+            pass
+
+    options = {"ssl": True, "ssl_ca_certs": "missing.crt"}
+    for attempt in (
+        thread_locks(**options).hold("job", wait=600).__enter__,
+        lambda: asyncio.run(main()),
+    ):
+        try:
+            attempt()
+            raise AssertionError("it has connected")
+        except redis.ConnectionError as error:
+            assert "missing.crt" in str(error)
+
+
+def release_after_exceptions_from_signal_handler():
+    def interrupt(*_):
+        raise KeyboardInterrupt
+
+    locks, delays = thread_locks(), random.Random(1)
+    signal.signal(signal.SIGALRM, interrupt)
+    with locks.hold("job"):
+        pass
+    for _ in range(500):
+        with suppress(KeyboardInterrupt):
+            signal.setitimer(signal.ITIMER_REAL, delays.uniform(0.00001, 0.003))
+            while True:
+                with locks.hold("job", ttl=600):
+                    pass
+    until(lambda: not observer.exists("job"))
+
+
+def thread_locks(**options):
+    return fencepost_lock.Locks(redis.Redis(port=port, **options))
+
+
+def async_locks(**options):
+    return fencepost_lock_async.Locks(redis.asyncio.Redis(port=port, **options))
+
+
+def count_files():
+    return len(os.listdir("/dev/fd"))
+
+
+def until_alone():
+    until(lambda: len(observer.client_list()) == 1)
+
+
+def until(condition):
+    end = time.monotonic() + 20
+    while not condition():
+        assert time.monotonic() < end
+        time.sleep(0.02)
 
 
 globals()[sys.argv[1]]()

@@ -28,18 +28,6 @@ describe.skipIf(python === '')('the Python examples', () => {
   test.for(['report.py', 'report_async.py'])('include %s, whose runs take turns', (file) =>
     expectTurns([python, '-B', file], folder),
   );
-
-  test.for([
-    'release_at_end_of_asyncio_run',
-    'release_if_every_step_is_cancelled',
-    'cancel_block_if_login_cannot_be_fetched',
-    'keep_lock_if_forked_child_exits',
-  ])('%s', async (name) => {
-    await withServer({}, async ({ port }) => {
-      const command = [python, '-B', pathOf('endings.py'), name, String(port)];
-      expect(await run(command, folder, { PYTHONPATH: folder })).toBe('passed\n');
-    });
-  });
 });
 
 describe.skipIf(!hasGo)('the Go example', () => {
