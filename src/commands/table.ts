@@ -18,6 +18,7 @@ import { stringCommands } from './keys/strings.ts';
 import { kpoll } from './locks/async-waits.ts';
 import { kfence } from './locks/fence.ts';
 import { guardedValueCommands } from './locks/guarded-values.ts';
+import { khistory } from './locks/history.ts';
 import { lockInspectionCommands } from './locks/lock-inspection.ts';
 import { lockCommands } from './locks/locks.ts';
 import { throttle } from './locks/throttle.ts';
@@ -34,6 +35,7 @@ export const commandsWith = (...reports: readonly Command[]): readonly Command[]
   ...lockCommands,
   kpoll,
   ...lockInspectionCommands,
+  khistory,
   ...reports,
   kfence,
   ...guardedValueCommands,

@@ -19,8 +19,19 @@ interface Request {
 
 /** The server's end of a connection. */
 export interface ServerEnd {
+  readonly session: {
+    readonly authenticated: boolean;
+    readonly account: { readonly name: ByteString };
+  };
+  allows(args: readonly ByteString[]): boolean;
   submit(args: ByteString[]): void;
   close(reason: 'closed by the client'): void;
+}
+
+/** The user of a connection. */
+export interface User {
+  readonly name: string;
+  readonly allows: (...args: readonly string[]) => boolean;
 }
 
 /** The end of a connection to which the server writes. */
@@ -81,6 +92,21 @@ export class Connection implements ClientEnd {
       const send = (question: typeof args) => this.#send(question);
       throw await withDeniedNames(failure, args, { user: this.#options.user, send });
     }
+  }
+
+  /**
+   * Returns the user. That needs no permission.
+   *
+   * @throws as `call`, if the client isn't logged in
+   */
+  async getUser(): Promise<User> {
+    await this.ready;
+    const server = this.#server;
+    if (server === undefined) throw this.#failure;
+    // The refusal says whether a password is missing, or the node doesn't know its users yet.
+    if (!server.session.authenticated) await this.#send(['PING']);
+    const name = decodeText(server.session.account.name);
+    return { name, allows: (...args) => server.allows(args.map(argumentOf)) };
   }
 
   receive(text: ByteString): void {

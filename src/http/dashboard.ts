@@ -2,7 +2,6 @@ import { existsSync, readdirSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { fileURLToPath } from 'node:url';
 import { getMimeType } from 'hono/utils/mime';
-import { findProblem } from './problem.ts';
 import type { App } from './types.ts';
 
 /** The modules of the page, which browsers load as they are. */
@@ -28,13 +27,9 @@ const contentSecurityPolicy = [
   "frame-ancestors 'none'",
 ].join('; ');
 
-/** Adds the dashboard at `/`. */
+/** Adds the dashboard at `/`. Its files contain no data, so the page itself asks for the login. */
 export function addDashboardRoutes(app: App): void {
   app.get('/', async (c, next) => {
-    // If a password is needed, the browser asks for it, and sends it with all later requests.
-    await c.var.call('PING').catch((failure) => {
-      if (findProblem(failure)?.status === 401) throw failure;
-    });
     c.header('Content-Security-Policy', contentSecurityPolicy);
     c.header('Referrer-Policy', 'no-referrer');
     await next();

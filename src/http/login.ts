@@ -1,9 +1,31 @@
+import { createRoute, z } from '@hono/zod-openapi';
 import type { Context } from 'hono';
 import { decodeText, isBinary } from '../base/lossless-text.ts';
 import { findLoginUser } from '../client/connection/denials.ts';
 import { Connection, type ConnectionOptions } from './connection.ts';
-import { Problem } from './problem.ts';
-import type { Backend, Env } from './types.ts';
+import { checkFields } from './fields.ts';
+import { Problem, problemOf, respond } from './problem.ts';
+import { exactBytes, json, query } from './schemas.ts';
+import type { App, Backend, Env } from './types.ts';
+
+const user = createRoute({
+  method: 'get',
+  path: '/v1/user',
+  summary: 'Checks the login, and returns its user',
+  request: { query },
+  responses: {
+    200: {
+      description: 'The user',
+      content: json(z.object({ name: z.string(), nameBase64: exactBytes })),
+    },
+    default: problemOf('An error'),
+  },
+});
+
+export function addUserRoute(app: App): void {
+  checkFields(app, [user]);
+  app.openapi(user, async (c) => respond(c, { name: (await c.var.getUser()).name }, 200));
+}
 
 /**
  * Opens a connection with the credentials and the database of the request. It closes if the client

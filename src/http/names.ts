@@ -20,7 +20,7 @@ export const base64 = z
 /** Stands in the path for a name that is in the query. */
 const placeholder = '-';
 
-const lockPath = /^\/v1\/locks\/[^/?#]+(\/(waiters|history|force))?(?=[?#]|$)/;
+const lockPath = /^\/v1\/locks\/[^/?#]+(\/(waiters|history|state|force))?(?=[?#]|$)/;
 
 /** Returns the path that selects the route. The name of a lock in it remains encoded. */
 export function pathOf(request: Request, options?: { env?: object }): string {

@@ -34,6 +34,7 @@ export interface Env {
   Variables: {
     /** Runs a command with the credentials of the request; see `Connection.call`. */
     readonly call: Connection['call'];
+    readonly getUser: Connection['getUser'];
     /** Logs in, and returns whether there is room for another request that waits for a lock. */
     readonly admitWaiter: () => Promise<boolean>;
   };

@@ -59,6 +59,35 @@ export function clusterStatusOf(reply: unknown): ClusterStatus {
   };
 }
 
+/** Returns everything that an operator should know in addition to the state. */
+export function warningsOf(status: ClusterStatus): readonly string[] {
+  const { differingSettings, partitions } = status;
+  const blockedChanges = partitions.flatMap(({ id, waiting }) => {
+    // Partition 0 stores no locks.
+    const subject = partitions.length <= 2 ? 'the cluster' : `partition ${id}`;
+    return waiting === undefined ? [] : `${subject} can't change its members yet: ${waiting}`;
+  });
+  return [
+    findRedlockWarning(status),
+    ...new Set(blockedChanges),
+    ...differingSettings.map(({ name, values }) => `${name} differs: ${values}`),
+    status.recoveryWarning,
+    status.overloadWarning,
+    status.clockWarning,
+    status.tokenWarning,
+    status.usersWarning,
+    status.leadersWarning,
+  ].filter((text) => text !== undefined);
+}
+
+function findRedlockWarning({ nodes }: ClusterStatus): string | undefined {
+  const voters = nodes.filter(({ role }) => role !== 'learner');
+  const missing = voters.filter(({ redlock }) => !redlock).map(({ id }) => `node ${id}`);
+  if (missing.length === 0 || missing.length === voters.length) return undefined;
+  const reason = 'every node must be running with --redlock-port';
+  return `the list for Redlock libraries lacks ${missing.join(' and ')}; ${reason}`;
+}
+
 /** A node, as the HTTP API and `cluster status --json` show it. */
 interface NodeSummary {
   readonly id: number;

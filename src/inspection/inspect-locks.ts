@@ -34,7 +34,15 @@ const holdersPerQuestion = 500;
 
 /** Returns null if the lock is free. */
 export async function inspectLock(call: Call, name: string): Promise<LockDetails | null> {
-  const reply = await call('KGET', name, 'DETAILS');
+  return await completeLock(call, await call('KGET', name, 'DETAILS'), name);
+}
+
+/** Decodes the reply to `KGET … DETAILS`, and asks for the connections of its holders. */
+export async function completeLock(
+  call: Call,
+  reply: unknown,
+  name: string,
+): Promise<LockDetails | null> {
   const lock = readLock(reply, name);
   return lock === null ? null : ((await withConnections(call, [lock]))[0] ?? null);
 }

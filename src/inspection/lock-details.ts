@@ -1,5 +1,6 @@
 // The dashboard imports these types, so this file must not depend on Node.js.
 
+import type { LeaseEnd } from '../base/lease-ends.ts';
 import type { HolderInfo, LockInfo } from '../client/lock-info.ts';
 import type { FindingGroup } from './doctor-report.ts';
 
@@ -56,12 +57,77 @@ export interface LockFacts {
   readonly findings: readonly FindingGroup[];
   /** How many unlocks a reentrant lock, such as Redisson's, still needs. Absent for other locks. */
   readonly holdCount?: number;
+  /** The limit with which a semaphore was last acquired, if the leader knows it. */
+  readonly limit?: number;
 }
 
 export interface LockDetails extends LockInfo, LockFacts {
   readonly holders: readonly HolderDetails[];
   /** The facts as sentences for people. */
   readonly blockedText: string;
+}
+
+type ClientFields = Pick<HolderInfo, 'owner' | 'clientName' | 'clientAddress' | 'clientUser'>;
+
+/** A client in the queue. Its mode is null if it waits for the items of a list. */
+export interface WaiterInfo extends ClientFields {
+  readonly mode: LockInfo['mode'];
+  readonly limit?: number;
+  readonly waitingMs: number;
+}
+
+/** An event in the history of a lock. */
+export interface HistoryEvent extends ClientFields {
+  readonly token: number;
+  readonly event: 'granted' | 'extended' | 'released' | 'expired' | 'replaced' | 'forced';
+  readonly timeMs: number;
+  /** The number of successive extensions. */
+  readonly count?: number;
+  /** Only for an event that ends a lease. */
+  readonly end?: LeaseEnd | 'unknown';
+  readonly heldMs?: number;
+  /** Set if the event precedes an outage, during which the history's clock has stopped. */
+  readonly maybeEarlier?: boolean;
+  /** Only for `forced`. */
+  readonly reason?: string;
+  readonly forcedByName?: string;
+  readonly forcedByAddress?: string;
+  readonly forcedByUser?: string;
+  /** Only if another connection than the holder's has caused the event, other than by force. */
+  readonly actorName?: string;
+  readonly actorAddress?: string;
+  readonly actorUser?: string;
+}
+
+/** One lease of a lock, from its grant to its end. */
+export interface LeaseRecord extends ClientFields {
+  readonly token: number;
+  /** The Unix time of the grant. */
+  readonly grantedMs: number;
+  /** See `HistoryEvent`. */
+  readonly maybeEarlier: boolean;
+  /** Null if unknown. */
+  readonly heldMs: number | null;
+  readonly end: LeaseEnd | 'held' | 'unknown';
+  /** The last extension, and the event that has ended the lease. */
+  readonly extension: HistoryEvent | null;
+  readonly ending: HistoryEvent | null;
+}
+
+/** All that is known about one lock. */
+export interface LockState {
+  /** Null if the lock is free, or if `denied` has KGET. */
+  readonly lock: LockDetails | null;
+  readonly waiters: readonly WaiterInfo[];
+  /** The newest lease comes first. */
+  readonly leases: readonly LeaseRecord[];
+  readonly findings: readonly FindingGroup[];
+  /** Those of KGET, KWAITERS, KHISTORY and KFORCE that the user may not run on this lock. */
+  readonly denied: readonly string[];
+  /** False if the parts were read one after the other, so that they may contradict each other. */
+  readonly isOneMoment: boolean;
+  /** False if the name or the owner is too long for the history. */
+  readonly isTracked: boolean;
 }
 
 /** `age` covers all locks. The other orders omit the locks that block no client. */

@@ -1,30 +1,31 @@
-import { isHoldRecord } from '../base/minimum-hold.ts';
-import { decodeMap, type HolderInfo } from '../client/lock-info.ts';
+import { findMinimumHoldMs, isHoldRecord } from '../base/minimum-hold.ts';
+import { decodeMap } from '../client/lock-info.ts';
+import type { HistoryEvent } from './lock-details.ts';
 
-/** An event in the history of a lock. */
-export interface HistoryEvent
-  extends Pick<HolderInfo, 'owner' | 'token' | 'clientName' | 'clientAddress' | 'clientUser'> {
-  readonly event: 'granted' | 'extended' | 'released' | 'expired' | 'replaced' | 'forced';
-  readonly timeMs: number;
-  /** The number of successive extensions. */
-  readonly count?: number;
-  /** Only for `forced`. */
-  readonly reason?: string;
-  readonly forcedByName?: string;
-  readonly forcedByAddress?: string;
-  readonly forcedByUser?: string;
-  /** Only if another connection than the holder's has caused the event, other than by force. */
-  readonly actorName?: string;
-  readonly actorAddress?: string;
-  readonly actorUser?: string;
-}
+export type { HistoryEvent };
 
 interface Client {
   call(command: string, ...args: readonly string[]): Promise<unknown>;
 }
 
 export async function findEvents(client: Client, name: string): Promise<readonly HistoryEvent[]> {
-  return readList<HistoryEvent>(await client.call('KHISTORY', name));
+  return readEvents(await client.call('KHISTORY', name));
+}
+
+/** Decodes the events of KHISTORY. Each one that ends a lease has an `end`. */
+export function readEvents(reply: unknown): readonly HistoryEvent[] {
+  return readList<HistoryEvent>(reply).map(({ maybeEarlier, ...event }) => {
+    const end = event.end ?? findPlainEnd(event);
+    return { ...event, ...(end && { end }), ...(maybeEarlier && { maybeEarlier: true }) };
+  });
+}
+
+/** A leader of 0.10.0 reports no end, and some of its events can stand for several. */
+function findPlainEnd({ event, owner, actorAddress }: HistoryEvent): HistoryEvent['end'] {
+  if (event === 'granted' || event === 'extended') return undefined;
+  const mayBeDeleted = event === 'released' && actorAddress !== undefined;
+  const mayBeKept = event === 'expired' && findMinimumHoldMs(owner) !== undefined;
+  return mayBeDeleted || mayBeKept ? 'unknown' : event;
 }
 
 /** Decodes a list of maps. The caller names their type, which the server defines. */

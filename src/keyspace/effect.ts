@@ -69,6 +69,12 @@ export type AppliedEffect =
   /** Empties the script cache (SCRIPT FLUSH). */
   | { readonly kind: 'flush-scripts' };
 
+/**
+ * Follows the `actor` of a release that has named the owner, as KUNLOCK does. It is an `actor`
+ * without a client, because 0.10.0 ignores a second actor, but refuses an unknown kind of effect.
+ */
+export const OWNER_NAMED = { kind: 'actor', peerAddress: '', name: '' } as const;
+
 export type PublishEffect = Extract<Effect, { kind: 'publish' | 'spublish' }>;
 
 /** A policy sends its notes to the other replicas on this channel. Clients can't use it. */

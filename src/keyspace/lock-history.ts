@@ -3,6 +3,8 @@ import { Histogram } from '../base/histogram.ts';
 import { limits } from '../base/limits.ts';
 import type { Meter } from '../base/meter.ts';
 import { isMinimumHold } from '../base/minimum-hold.ts';
+import { RecentMap } from '../base/recent-map.ts';
+import { resolve } from './collections/edit.ts';
 import type { CommittedState } from './committed-state.ts';
 import {
   type AppliedEffect,
@@ -11,13 +13,14 @@ import {
   isKeyEffect,
   keyOf,
   leaseAfter,
+  OWNER_NAMED,
 } from './effect.ts';
 import { includesFirstExpiry } from './first-expiry.ts';
 import { grantedAtMs, holderOf, isRateLimit, nodeOfGrant, packedGrantOf } from './grant.ts';
 import type { Hold } from './hold.ts';
 import { changedHolders, holdersOf, isLock } from './holders.ts';
 import { kindOf } from './key-kind.ts';
-import { type Lease, leaseOfHold, NEVER, tokenOf } from './lease.ts';
+import { type Lease, leaseOfHold, NEVER, type Place, tokenOf } from './lease.ts';
 import type { LockWatcher } from './lock-watcher.ts';
 import { RecentReleases } from './recent-releases.ts';
 
@@ -39,6 +42,24 @@ export interface LockEvent extends RecordedHold {
   readonly count: number;
   /** The client that caused the event, unless that is the holder. Always set for `forced`. */
   readonly cause: Cause | undefined;
+  /** Only for the end of a hold, if its kind and its cause don't explain it. */
+  readonly circumstance?: Circumstance;
+}
+
+/**
+ *   kept          a minimum hold has expired, as its owner has planned
+ *   flushed       FLUSHALL or FLUSHDB has released the lock
+ *   owner-named   another connection has released the lock in the name of its owner
+ */
+const circumstances = [undefined, 'kept', 'flushed', 'owner-named'] as const;
+
+type Circumstance = (typeof circumstances)[number];
+
+/** What has happened to a key after its committed lease. */
+interface Uncommitted {
+  /** The effects of the whole partition, in order. */
+  readonly effects: readonly Effect[];
+  readonly nowMs: number;
 }
 
 /** FLUSHALL or FLUSHDB deleted the keys of one database in one partition. */
@@ -85,10 +106,7 @@ export class LockCounts {
   readonly holdMs = new Histogram(lockMsBounds);
 
   add(kind: LockEvent['kind'], hold: RecordedHold, atMs: number): void {
-    // The owner of a minimum hold releases its lock by letting it expire.
-    const { owner, expiresAtMs = atMs } = hold;
-    const isKept = kind === 'expired' && isMinimumHold(owner, expiresAtMs - grantedAtMs(hold));
-    this.events[isKept ? 'released' : kind] += 1;
+    this.events[isPlannedEnd(kind, hold) ? 'released' : kind] += 1;
     if (kind === 'granted' || kind === 'extended') return;
     const sinceMs = grantedAtMs(hold);
     if (sinceMs > 0) this.holdMs.add(atMs - sinceMs);
@@ -110,9 +128,13 @@ export class LockHistory {
   isReplaying = false;
   readonly #bytesMax: number;
   readonly #onEvent: LockEventListener | undefined;
+  readonly #semaphores = new RecentMap<ByteString, { token: number; limit: number }>(
+    limits.semaphoreBytesMax,
+  );
   #recent: EventPage | undefined;
   #older: EventPage | undefined;
   #cause: Cause | undefined;
+  #isOwnerNamed = false;
   #isCounted = false;
   /** The watcher of the partition whose change is being recorded. */
   #watcher: LockWatcher | undefined;
@@ -140,6 +162,7 @@ export class LockHistory {
     if (effect.kind === 'flush' && !committed.isHidden(effect.db)) {
       watcher?.flushing(committed, effect.db, atMs, this.#cause);
       if (isOwn) this.counts.events.flushed += committed.kindCounts(effect.db).lock;
+      this.#addFlushed(committed.list(effect.db), atMs);
       this.#addFlush(effect.db, committed.size(effect.db), atMs);
     }
     const previous = committed.apply(effect, atMs);
@@ -147,11 +170,27 @@ export class LockHistory {
       // Hidden databases store tokens, values and votes, not locks.
       if (committed.isHidden(keyOf(effect).db)) this.#cause = undefined;
       else this.add(effect, previous, atMs, isOwn);
-    } else if (effect.kind === 'force' || effect.kind === 'actor') {
-      // KFORCE is followed by the actor of its release.
-      this.#cause ??= effect;
-    }
+    } else if (effect.kind === 'force' || effect.kind === 'actor') this.#noteCause(effect);
     return previous;
+  }
+
+  /** KFORCE is followed by the actor of its release, so the first cause counts. */
+  #noteCause(cause: Cause): void {
+    this.#isOwnerNamed = cause.peerAddress === OWNER_NAMED.peerAddress;
+    this.#cause ??= cause;
+  }
+
+  /** A flush must stay quick, so the end of any further lock remains unknown. */
+  #addFlushed(leases: Iterable<Lease>, atMs: number): void {
+    let left: number = limits.flushedHoldCountMax;
+    for (const lease of leases) {
+      left -= 1;
+      for (const hold of kindOf(lease) === 'lock' ? holdsOf(lease) : []) {
+        this.#store(lease.key, { ...hold, db: lease.db }, 'released', atMs, 'flushed');
+        left -= 1;
+      }
+      if (left <= 0) return;
+    }
   }
 
   #addFlush(db: number, keyCount: number, atMs: number): void {
@@ -209,24 +248,29 @@ export class LockHistory {
    * Returns the events of a lock, in order. Successive extensions count as one event.
    *
    * @param lease the committed lease of the key, if there is one
+   * @param uncommitted makes the events end at the state that commands see
    */
   eventsOf(
     db: number,
     key: ByteString,
     lease: Lease | undefined,
     meter?: Meter,
+    uncommitted?: Uncommitted,
   ): readonly LockEvent[] {
+    const later = new LockHistory(limits.uncommittedHistoryBytesMax);
+    const last = uncommitted ? later.#preview({ db, key }, lease, uncommitted, meter) : lease;
     const events: LockEvent[] = [];
     /** The latest event of each hold that hasn't ended. */
     const held = new Map<string, LockEvent>();
     const add = (event: LockEvent): void => {
       const id =
         event.owner === undefined ? `${grantedAtMs(event)}` : `${event.token} ${event.owner}`;
-      const last = held.get(id);
-      if (event.kind === 'extended' && last?.kind === 'extended') {
-        events.splice(events.indexOf(last), 1);
-        event = { ...event, count: last.count + 1 };
-      } else if (event.kind === 'granted' && last !== undefined) {
+      const before = held.get(id);
+      if (event.kind === 'extended' && before?.kind === 'extended') {
+        // The events of other holders may have displaced it.
+        if (events.includes(before)) events.splice(events.indexOf(before), 1);
+        event = { ...event, count: before.count + 1 };
+      } else if (event.kind === 'granted' && before !== undefined) {
         return;
       }
       events.push(event);
@@ -237,16 +281,59 @@ export class LockHistory {
     const addGrant = (hold: RecordedHold): void => {
       const client = holderOf(hold);
       if (client === undefined) return;
-      add({ ...hold, kind: 'granted', atMs: client.sinceMs, count: 1, cause: undefined });
+      const { owner, token, grant } = hold;
+      const atMs = client.sinceMs;
+      add({ db, owner, token, grant, kind: 'granted', atMs, count: 1, cause: undefined });
     };
-    for (const page of [this.#older, this.#recent]) {
+    for (const page of [this.#older, this.#recent, later.#older, later.#recent]) {
       for (const event of page?.eventsOf(db, key, meter) ?? []) {
         addGrant(event);
         if (event.kind !== 'granted') add(event);
       }
     }
-    for (const hold of holdsOf(lease)) addGrant({ ...hold, db });
+    for (const hold of holdsOf(last)) addGrant({ ...hold, db });
     return events;
+  }
+
+  /** Remembers the `LIMIT` of a grant. Each request has its own limit, so no lease stores one. */
+  noteLimit({ db, key, token }: Pick<Lease, 'db' | 'key' | 'token'>, limit: number): void {
+    this.#semaphores.set(`${db} ${key}`, { token, limit }, key.length + semaphoreOverheadBytes);
+  }
+
+  /** Returns the `LIMIT` of a semaphore's newest grant, if this node has made that grant. */
+  findLimit({ db, key, token }: Lease): number | undefined {
+    const known = this.#semaphores.find(`${db} ${key}`);
+    return known?.token === token ? known.limit : undefined;
+  }
+
+  /** Records the uncommitted changes of one key, and returns its lease after them. */
+  #preview(
+    { db, key }: Place,
+    committed: Lease | undefined,
+    { effects, nowMs }: Uncommitted,
+    meter: Meter | undefined,
+  ): Lease | undefined {
+    let lease = committed;
+    for (const [at, effect] of effects.entries()) {
+      if (at % eventsPerStep === 0) meter?.step();
+      if (effect.kind === 'force' || effect.kind === 'actor') {
+        this.#noteCause(effect);
+      } else if (effect.kind === 'flush' && effect.db === db) {
+        this.#addFlushed(lease === undefined ? [] : [lease], nowMs);
+        lease = undefined;
+      } else if (isKeyEffect(effect) && keyOf(effect).db === db && keyOf(effect).key === key) {
+        // RENAME has brought the elements from another key. Its grant appears after the commit.
+        if (effect.kind === 'edit' && (effect.source ?? key) !== key) return undefined;
+        const applied =
+          effect.kind === 'edit'
+            ? resolve(effect, effect.source === undefined ? undefined : lease)
+            : effect;
+        this.add(applied, lease, nowMs);
+        lease = leaseAfter(applied);
+      }
+      if (effect.kind === 'flush' || isKeyEffect(effect)) this.#cause = undefined;
+    }
+    return lease;
   }
 
   /** Records a change of a lock that may have several holders before or after it. */
@@ -296,14 +383,27 @@ export class LockHistory {
     const kind = this.#cause?.kind === 'force' ? 'forced' : change;
     if (this.#isCounted) this.counts.add(kind, hold, atMs);
     if (this.#onEvent !== undefined) this.#report(key, hold, kind, atMs);
+    const isOwnerNamed = kind === 'released' && this.#cause !== undefined && this.#isOwnerNamed;
+    const named = isOwnerNamed ? 'owner-named' : undefined;
+    this.#store(key, hold, kind, atMs, isPlannedEnd(kind, hold) ? 'kept' : named);
+  }
+
+  #store(
+    key: ByteString,
+    hold: RecordedHold,
+    kind: LockEvent['kind'],
+    atMs: number,
+    circumstance: Circumstance,
+  ): void {
     if (!isLockSized(key, hold)) return;
+    const code = codeOf(kind, circumstance);
     this.#recent ??= new EventPage(this.#bytesMax / 2);
-    if (this.#recent.add(key, hold, kind, atMs, this.#cause)) return;
+    if (this.#recent.add(key, hold, code, atMs, this.#cause)) return;
     const older = this.#older;
     this.#older = this.#recent;
     this.#recent = older ?? new EventPage(this.#bytesMax / 2);
     this.#recent.clear();
-    this.#recent.add(key, hold, kind, atMs, this.#cause);
+    this.#recent.add(key, hold, code, atMs, this.#cause);
   }
 
   #report(key: ByteString, hold: RecordedHold, kind: LockEvent['kind'], atMs: number): void {
@@ -311,6 +411,14 @@ export class LockHistory {
     const { db, owner, token, grant } = hold;
     this.#onEvent?.(key, { kind, db, owner, token, grant, atMs, cause: this.#cause });
   }
+}
+
+const semaphoreOverheadBytes = 150;
+
+/** The owner of a minimum hold releases its lock by letting it expire. */
+function isPlannedEnd(kind: LockEvent['kind'], hold: RecordedHold): boolean {
+  if (kind !== 'expired' || hold.expiresAtMs === undefined) return false;
+  return isMinimumHold(hold.owner, hold.expiresAtMs - grantedAtMs(hold));
 }
 
 function lockOf(lease: Lease | undefined): Lease | undefined {
@@ -345,6 +453,14 @@ const causeHeaderBytes = 4 + 2 + 2;
 /** Set in the kind of an event that is followed by its cause. */
 const causeFlag = 0x80;
 
+/** The kind of an event takes the bits below this one, and its circumstance the next two. */
+const circumstanceShift = 4;
+
+function codeOf(kind: LockEvent['kind'], circumstance: Circumstance): number {
+  const place = circumstance === undefined ? 0 : circumstances.indexOf(circumstance);
+  return eventKinds.indexOf(kind) | (place << circumstanceShift);
+}
+
 /** An owner of this length is unknown. */
 const unknownOwner = 0xffff;
 
@@ -370,7 +486,7 @@ class EventPage {
   add(
     key: ByteString,
     { db, owner, token, grant }: RecordedHold,
-    kind: LockEvent['kind'],
+    code: number,
     atMs: number,
     cause: Cause | undefined,
   ): boolean {
@@ -388,7 +504,7 @@ class EventPage {
     numbers.setUint16(start + 18, owner === undefined ? unknownOwner : owner.length);
     numbers.setUint16(start + 20, grant.length);
     numbers.setUint8(start + 22, db);
-    numbers.setUint8(start + 23, eventKinds.indexOf(kind) | (cause === undefined ? 0 : causeFlag));
+    numbers.setUint8(start + 23, code | (cause === undefined ? 0 : causeFlag));
     writeByteString(this.#bytes, keyStart, key);
     if (owner !== undefined) writeByteString(this.#bytes, ownerStart, owner);
     writeByteString(this.#bytes, grantStart, grant);
@@ -412,7 +528,7 @@ class EventPage {
       if (numbers.getUint8(start + 22) !== db) continue;
       if (keyBytes.compare(this.#bytes, keyStart, ownerStart) !== 0) continue;
       const owner = this.#bytes.toString('latin1', ownerStart, grantStart);
-      const kind = eventKinds[code & ~causeFlag] ?? 'granted';
+      const kind = eventKinds[code % (1 << circumstanceShift)] ?? 'granted';
       yield {
         db,
         owner: ownerBytes === unknownOwner ? undefined : owner,
@@ -422,6 +538,7 @@ class EventPage {
         atMs: numbers.getFloat64(start),
         count: 1,
         cause: code & causeFlag ? this.#readCause(causeStart, kind) : undefined,
+        circumstance: circumstances[(code & ~causeFlag) >> circumstanceShift],
       };
     }
   }

@@ -603,6 +603,7 @@ export class Partition {
     const isNewTerm = entry.term > this.#appliedTerm;
     if (isNewTerm) {
       this.#held.decide(this.#appliedIndex);
+      this.#keyspace.pausedAtMs = this.#appliedTimeMs;
       this.policies.termBegan({ fromMs: this.#appliedTimeMs, untilMs: entry.timeMs });
     }
     if (entry.kind === 'effects') {
@@ -723,7 +724,9 @@ export class Partition {
     if (this.#appliedIndex < raft.lastIndex) return;
     // Clients can reach this leader from now on. The grace period gives them time to renew their
     // leases.
-    this.#clock.start(this.#monotonicMs, this.#keyspace.committed.anyExpires ? this.#graceMs : 0);
+    const graceMs = this.#keyspace.committed.anyExpires ? this.#graceMs : 0;
+    this.#clock.start(this.#monotonicMs, graceMs);
+    if (graceMs > 0) this.#keyspace.pausedAtMs = this.#clock.now(this.#monotonicMs);
     this.#keyspace.drop();
     this.#expiredCount = 0;
     this.#ready = true;

@@ -42,9 +42,14 @@ test('the history of a lock survives a change of leader', () => {
   const after = ask(cluster, operator, 'KHISTORY', 'a') as Record<string, unknown>[];
   const withoutTime = (events: unknown): unknown[] =>
     (events as Record<string, unknown>[]).map(({ 'time-ms': _, ...event }) => event);
-  expect(withoutTime(after)).toEqual(withoutTime(before));
+  // The history's clock has stopped during the election.
+  const marked = withoutTime(before).map((event) => ({ ...Object(event), 'maybe-earlier': 1 }));
+  expect(withoutTime(after)).toEqual(marked);
+  expect(JSON.stringify(before)).not.toContain('maybe-earlier');
+  cluster.run(20_000);
   ask(cluster, worker, 'KUNLOCK', 'a', 'you');
-  expect(ask(cluster, operator, 'KHISTORY', 'a')).toHaveLength(5);
+  const later = ask(cluster, operator, 'KHISTORY', 'a') as object[];
+  expect(later.map((event) => 'maybe-earlier' in event)).toEqual([true, true, true, true, false]);
 });
 
 test('KWAITERS lists the waiting clients in order, and how long they have been waiting', () => {

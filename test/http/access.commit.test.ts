@@ -39,6 +39,9 @@ test('the browser asks for a password only when a page is opened', async () => {
   const refused = await ask('cors');
   expect(refused.status).toBe(401);
   expect(refused.headers['www-authenticate']).toBeUndefined();
+  // Over plain HTTP, a browser sends no `Sec-Fetch-Mode` to another machine.
+  const page = await locked.ask('GET', '/v1/user', { headers: { 'x-requested-with': 'fetch' } });
+  expect([page.status, page.headers['www-authenticate']]).toEqual([401, undefined]);
 });
 
 test('the reply to a wrong password is delayed', async () => {

@@ -23,6 +23,8 @@ beforeEach(async () => {
     connect: (client) => {
       commands.push(client);
       return {
+        session: { authenticated: true, account: { name: 'default' } },
+        allows: () => true,
         submit: () => reply !== undefined && client.receive(reply),
         close: () => commands.splice(commands.indexOf(client), 1),
       };

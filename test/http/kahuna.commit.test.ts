@@ -104,6 +104,8 @@ test.each(['\xff\x00', 'base64:not base64'])(
 test('after a change of leader, every request has the type 101', async () => {
   const backend: Backend = {
     connect: (client) => ({
+      session: { authenticated: true, account: { name: 'default' } },
+      allows: () => true,
       submit: () => client.receive('-UNCERTAIN the leader was lost\r\n'),
       close: () => {},
     }),

@@ -54,8 +54,8 @@ test.each([
   expect(textOf(partition, 'KGET k').includes(`kind $${kind.length} ${kind}`)).toBe(
     kind !== 'lock',
   );
-  if (kind === 'counter') expect(textOf(partition, 'KFORCE k')).toMatch(/^-WRONGTYPE .* counter/);
-  expect(partition.runLine(kind === 'counter' ? 'DEL k' : 'KFORCE k')).toEqual(ONE);
+  if (kind !== 'lock') expect(textOf(partition, 'KFORCE k')).toMatch(/^-WRONGTYPE .* not a lock/);
+  expect(partition.runLine(kind === 'lock' ? 'KFORCE k' : 'DEL k')).toEqual(ONE);
   expect(committed.kindCounts()).toEqual({ lock: 0, counter: 0, data: 0 });
 });
 

@@ -1,21 +1,24 @@
-import { formatDuration } from '../../base/duration-text.ts';
-import { findMinimumHoldMs } from '../../base/minimum-hold.ts';
 import type { HolderInfo } from '../../client/lock-info.ts';
 import type { HistoryEvent } from '../../inspection/lock-history.ts';
 import { nameCell } from '../output.ts';
 
 export function eventCells(event: HistoryEvent): readonly (string | number | null)[] {
-  const { timeMs, token, owner, count = 0, reason } = event;
-  const forcedBy = event.forcedByName || addressOf(event.forcedByAddress, event.forcedByUser);
-  const forced = `by ${forcedBy}${reason ? `: ${reason}` : ''}`;
-  const actor =
-    event.actorName || (event.actorAddress && addressOf(event.actorAddress, event.actorUser));
-  const others = [count > 1 && `${count} times`, actor && `by ${actor}`].filter(Boolean).join(', ');
-  const holdMs = event.event === 'expired' ? findMinimumHoldMs(owner) : undefined;
-  const kept = holdMs && `on purpose if the job took less than ${formatDuration(holdMs)}`;
-  const details = event.event === 'forced' ? forced : kept || others;
+  const { timeMs, token, owner, maybeEarlier } = event;
+  const details = [detailsOf(event), maybeEarlier && 'possibly earlier'].filter(Boolean).join('; ');
   const time = new Date(timeMs).toISOString();
   return [time, event.event, token, nameCell(owner), clientOf(event), details];
+}
+
+/** Scripts read the column of the event, so the details say how a lease has ended. */
+function detailsOf(event: HistoryEvent): string {
+  const { end, count = 0, reason } = event;
+  const forcedBy = event.forcedByName || addressOf(event.forcedByAddress, event.forcedByUser);
+  if (end === 'forced') return `by ${forcedBy}${reason ? `: ${reason}` : ''}`;
+  if (end === 'kept') return 'kept on purpose, until the end of its minimum hold';
+  const actor =
+    event.actorName || (event.actorAddress && addressOf(event.actorAddress, event.actorUser));
+  const verb = end === 'deleted' || end === 'removed' || end === 'flushed' ? `${end} ` : '';
+  return [count > 1 && `${count} times`, actor && `${verb}by ${actor}`].filter(Boolean).join(', ');
 }
 
 /** Describes a client by its address, and by its name unless that is part of the owner. */

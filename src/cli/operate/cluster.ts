@@ -1,9 +1,10 @@
 import { setTimeout as sleep } from 'node:timers/promises';
-import { hasOnePartition, nameNodes } from '../../commands/server/cluster-view.ts';
+import { hasOnePartition } from '../../commands/server/cluster-view.ts';
 import {
   type ClusterStatus,
   clusterStatusOf,
   nodeSummaryOf,
+  warningsOf,
 } from '../../inspection/cluster-status.ts';
 import { formatDuration } from '../duration.ts';
 import { exitCodes, lostMajorityAdvice } from '../exit-codes.ts';
@@ -169,7 +170,7 @@ function statusText(status: ClusterStatus, isTerminal: boolean): string {
   // Scripts read these tables by their columns, so only a terminal gets the shorter form.
   const isShort = hasOnePartition(partitions) && isTerminal;
   const tables = `${nodeTable(status, isShort)}\n${partitionTable(partitions, isShort)}`;
-  const notes = `${redlockLines(status)}${waitingLines(partitions)}${warningLines(status)}`;
+  const notes = `${redlockLines(status)}${warningLines(status)}`;
   return `${summary}\n\n${tables}${errorLines(status)}${notes}`;
 }
 
@@ -219,41 +220,15 @@ function errorLines({ nodes }: ClusterStatus): string {
 }
 
 /** Returns the addresses to paste into a Redlock library, if any voter has that port. */
-function redlockLines({ nodes }: ClusterStatus): string {
-  const voters = nodes.filter(({ role }) => role !== 'learner');
+function redlockLines(status: ClusterStatus): string {
+  const voters = status.nodes.filter(({ role }) => role !== 'learner');
   const addresses = voters.flatMap(({ redlock }) => redlock ?? []);
   if (addresses.length === 0) return '';
-  const list = `\nonly for Redlock libraries: ${addresses.join(',')}\n`;
-  const missing = voters.filter(({ redlock }) => !redlock).map(({ id }) => Number(id));
-  if (missing.length === 0) return list;
-  const reason = 'every node must be running with --redlock-port';
-  return `${list}warning: this list lacks ${nameNodes(missing)}; ${reason}\n`;
-}
-
-/** Returns a line for each partition whose membership change is blocked, with the reason. */
-function waitingLines(partitions: ClusterStatus['partitions']): string {
-  const lines = partitions
-    .filter(({ waiting }) => waiting !== undefined)
-    .map(({ id, waiting }) => {
-      const subject = hasOnePartition(partitions) ? 'the cluster' : `partition ${id}`;
-      return `${subject} can't change its members yet: ${waiting}\n`;
-    });
-  return lines.length === 0 ? '' : `\n${[...new Set(lines)].join('')}`;
+  return `\nonly for Redlock libraries: ${addresses.join(',')}\n`;
 }
 
 /** These don't change the exit code: a rolling change of a setting waits for it after each node. */
 function warningLines(status: ClusterStatus): string {
-  const { differingSettings, clockWarning, tokenWarning, usersWarning, leadersWarning } = status;
-  const lines = [
-    ...differingSettings.map(({ name, values }) => `${name} differs: ${values}`),
-    ...[
-      status.recoveryWarning,
-      status.overloadWarning,
-      clockWarning,
-      tokenWarning,
-      usersWarning,
-      leadersWarning,
-    ].filter((text) => text !== undefined),
-  ].map((text) => `warning: ${text}\n`);
+  const lines = warningsOf(status).map((text) => `warning: ${text}\n`);
   return lines.length === 0 ? '' : `\n${lines.join('')}`;
 }

@@ -1,6 +1,7 @@
 import { asciiUpper, type ByteString } from '../../base/byte-string.ts';
 import { isForceKeyword } from '../../base/force-reason.ts';
 import { limits } from '../../base/limits.ts';
+import { decodeText } from '../../base/lossless-text.ts';
 import { stepsPerKey } from '../../base/meter.ts';
 import { holderOf, isAcquired } from '../../keyspace/grant.ts';
 import type { Hold, OwnedHold } from '../../keyspace/hold.ts';
@@ -13,8 +14,7 @@ import {
   modeOf,
 } from '../../keyspace/holders.ts';
 import { kindOf } from '../../keyspace/key-kind.ts';
-import { type Holder, type Lease, NEVER, splitAddress } from '../../keyspace/lease.ts';
-import type { Cause, LockEvent } from '../../keyspace/lock-history.ts';
+import { type Holder, type Lease, NEVER } from '../../keyspace/lease.ts';
 import {
   array,
   bulk,
@@ -39,7 +39,7 @@ import {
   wrongArity,
 } from '../command.ts';
 import type { KeyContext, WaitingCommand } from '../context.ts';
-import { remainingMs, timeReply, toUnixMs } from '../keys/expiry.ts';
+import { remainingMs, timeReply } from '../keys/expiry.ts';
 import { INVALID_CURSOR, parseCursor, scanLeases } from '../keys/keys.ts';
 import { kclients } from './kclients.ts';
 import { findListHold, parseDatabases } from './list-token.ts';
@@ -52,7 +52,7 @@ import {
 } from './lock-orders.ts';
 
 /*
- * Commands for operators: who holds a lock, who waits for it, and what happened to it. They return
+ * Commands for operators: who holds a lock, and who waits for it. They return
  * maps, to which later versions may add fields.
  */
 
@@ -115,11 +115,11 @@ function describeList(context: KeyContext, args: readonly ByteString[]): Reply {
   return copy === undefined ? NULL : map(fieldsOf(context, copy.lease, [copy.hold]));
 }
 
-function hasDetails(context: KeyContext): context is DetailsContext {
+export function hasDetails(context: KeyContext): context is DetailsContext {
   return context.hooks !== undefined && context.within !== 'script';
 }
 
-const NOT_IN_SCRIPTS = error('ERR DETAILS and SORT are not allowed in scripts');
+export const NOT_IN_SCRIPTS = error('ERR DETAILS and SORT are not allowed in scripts');
 
 /** Returns the reply to `KLOCK … GET` if the lock is taken. */
 export function describeLock(context: KeyContext, lease: Lease): Reply {
@@ -143,6 +143,7 @@ function fieldsOf(
     return { ...fields, ...details.hooks.activity.holdDetailsOf(details, lease, hold) };
   };
   const holders = listed.map(describe);
+  const limit = details && context.keyspace.history.findLimit(lease);
   // Each lock library has its own format for owners in a collection, so the owner is nil.
   const [first = describe(lease)] = holders;
   return {
@@ -154,6 +155,7 @@ function fieldsOf(
     holders: array((holders.length === 0 ? [first] : holders).map(map)),
     ...(count > listed.length && { 'holder-count': integer(count) }),
     ...(kind !== 'lock' && { kind: bulk(kind) }),
+    ...(limit !== undefined && { limit: integer(limit) }),
     ...details?.hooks.activity.lockDetailsOf(details, lease),
   };
 }
@@ -170,7 +172,7 @@ function holderFields(context: KeyContext, holder: Hold & { readonly owner?: Byt
 }
 
 /** @param client undefined if unknown, because an older version granted the lock */
-function clientFields(client: Holder | undefined) {
+export function clientFields(client: Holder | undefined) {
   return {
     'client-name': bulkOrNull(client?.name),
     'client-address': bulkOrNull(client?.peerAddress),
@@ -196,6 +198,7 @@ const klocks: Command = {
   arguments: [
     { name: 'cursor', type: 'integer', optional: true },
     { name: 'pattern', type: 'pattern', token: 'MATCH', optional: true },
+    { name: 'text', type: 'string', token: 'SEARCH', optional: true },
     { name: 'count', type: 'integer', token: 'COUNT', optional: true },
     { ...word('NOEXPIRY'), optional: true },
     { ...word('WAITING'), optional: true },
@@ -235,13 +238,14 @@ const klocks: Command = {
 function findPage(
   context: KeyContext,
   cursor: ByteString,
-  { words, others, order }: ListOptions,
+  { words, others, order, search }: ListOptions,
 ): ReturnType<typeof scanLeases> {
   const options = ['COUNT', defaultCount, ...others];
   const { keyspace, db, meter, caller } = context;
-  const isListed = ({ key, expiresAtMs }: Lease): boolean =>
-    (expiresAtMs === NEVER || !words.has('NOEXPIRY')) &&
-    caller.account.permissions?.allowsReading(key, meter) !== false;
+  const isListed = (lease: Lease): boolean =>
+    (lease.expiresAtMs === NEVER || !words.has('NOEXPIRY')) &&
+    caller.account.permissions?.allowsReading(lease.key, meter) !== false &&
+    (search === undefined || mentions(context, lease, search));
   if (words.has('WAITING')) {
     // Filter first, or the locks of other users would use up COUNT.
     return scanLeases(context, cursor, options, [...waitedLocks(context)].filter(isListed));
@@ -258,6 +262,23 @@ function findPage(
   const all = [...options, 'COUNT', String(limits.scanCountMax)];
   const step = scanLeases(context, cursor, all, sortLeases(context, order, leases));
   return 'kind' in step ? step : { ...step, position: page.cursor };
+}
+
+/** Returns whether the lock's name, or a holder's owner or client name, contains the text. */
+function mentions({ meter }: KeyContext, lease: Lease, search: string): boolean {
+  const holds = isLock(lease) ? holdersOf(lease) : [{ ...lease, owner: '' }];
+  const texts = holds.flatMap((hold) => [hold.owner, holderOf(hold)?.name ?? '']);
+  return [lease.key, ...texts].some((text) => {
+    meter.step(1 + Math.floor(text.length / searchedBytesPerStep));
+    return searchTextOf(text).includes(search);
+  });
+}
+
+const searchedBytesPerStep = 256;
+
+/** In lower case, a sigma depends on its place in the word. */
+function searchTextOf(text: ByteString): string {
+  return decodeText(text).toUpperCase();
 }
 
 /** Like `scanLeases`, without other keys. Continues after steps that have found only those. */
@@ -286,6 +307,8 @@ interface ListOptions {
   /** The options of SCAN. */
   readonly others: readonly ByteString[];
   readonly order: LockOrder | undefined;
+  /** See `searchTextOf`. */
+  readonly search: string | undefined;
   /** The maximum number of locks of one page. */
   readonly limit: number | undefined;
 }
@@ -295,6 +318,7 @@ function parseListOptions(options: readonly ByteString[]): ListOptions | ErrorRe
   const others: ByteString[] = [];
   let order: LockOrder | undefined;
   let limit: number | undefined;
+  let search: string | undefined;
   for (let at = 0; at < options.length; ) {
     const word = asciiUpper(options[at] ?? '');
     const value = options[at + 1] ?? '';
@@ -305,6 +329,9 @@ function parseListOptions(options: readonly ByteString[]): ListOptions | ErrorRe
       if (order !== undefined) return SYNTAX_ERROR;
       order = lockOrders.get(asciiUpper(value));
       if (order === undefined) return SYNTAX_ERROR;
+    } else if (word === 'SEARCH') {
+      if (search !== undefined || at + 1 === options.length) return SYNTAX_ERROR;
+      search = searchTextOf(value);
     } else if (word === 'LIMIT') {
       if (limit !== undefined) return SYNTAX_ERROR;
       limit = Number(parseInteger(value));
@@ -314,7 +341,7 @@ function parseListOptions(options: readonly ByteString[]): ListOptions | ErrorRe
     }
     at += isAlone ? 1 : 2;
   }
-  return { words, others, order, limit: limit ?? (order && Number(defaultCount)) };
+  return { words, others, order, search, limit: limit ?? (order && Number(defaultCount)) };
 }
 
 /** Yields the locks that clients wait for, the longest queue first. */
@@ -334,7 +361,7 @@ function* waitedLocks(context: KeyContext): Iterable<Lease> {
 const defaultCount = '100';
 
 /** `KWAITERS key [COUNT count]` */
-const kwaiters: Command = {
+export const kwaiters: Command = {
   name: 'kwaiters',
   arity: -2,
   flags: ['readonly'],
@@ -368,12 +395,14 @@ function describeWaiter({ keyspace }: KeyContext, { work, ticket }: WaitingComma
   const isGroup = words[0] === 'KMLOCK';
   const isLock = isGroup || words[0] === 'KLOCK';
   const options = isGroup ? [] : words.slice(4);
-  const others = options.includes('LIMIT') ? 'limit' : 'exclusive';
+  const limitAt = isLock ? options.indexOf('LIMIT') : -1;
+  const others = limitAt >= 0 ? 'limit' : 'exclusive';
   return map({
     owner: isLock ? bulkOrNull(work.args[isGroup ? 2 + Number(words[1]) : 2]) : NULL,
     mode: isLock ? bulk(options.includes('SHARED') ? 'shared' : others) : NULL,
     'waiting-ms': integer(Math.max(0, keyspace.nowMs - ticket.sinceMs)),
     ...clientFields(work.caller),
+    ...(limitAt >= 0 && { limit: integer(Number(options[limitAt + 1])) }),
   });
 }
 
@@ -422,55 +451,6 @@ const kstats: Command = {
   },
 };
 
-/** `KHISTORY key` */
-const khistory: Command = {
-  name: 'khistory',
-  arity: 2,
-  flags: ['readonly'],
-  keys: ONE_KEY,
-  group: 'lease',
-  since: 'fencepost 0.1.0',
-  summary: "Returns a lock's most recent events, such as granted, extended and released.",
-  complexity: 'O(N), where N is the number of events returned',
-  arguments: [KEY],
-  runs: 'keys',
-  execute(context, [, key = '']) {
-    const { keyspace, db } = context;
-    const events = keyspace.history.eventsOf(
-      db,
-      key,
-      keyspace.committed.find(db, key),
-      context.meter,
-    );
-    return array(events.map((event) => describeEvent(context, event)));
-  },
-};
-
-/** The client is the holder. If another client caused the event, further fields name it. */
-function describeEvent(context: KeyContext, event: LockEvent): Reply {
-  const { kind, count, cause } = event;
-  return map({
-    event: bulk(kind),
-    'time-ms': integer(toUnixMs(context, event.atMs)),
-    owner: bulkOrNull(event.owner),
-    token: integer(event.token),
-    ...clientFields(holderOf(event)),
-    ...(kind === 'extended' && { count: integer(count) }),
-    ...(cause && causeFields(cause)),
-  });
-}
-
-function causeFields(cause: Cause): Readonly<Record<string, Reply>> {
-  const { peerAddress, account } = splitAddress(cause.peerAddress);
-  const prefix = cause.kind === 'force' ? 'forced-by' : 'actor';
-  return {
-    ...(cause.kind === 'force' && { reason: bulk(cause.reason) }),
-    [`${prefix}-name`]: bulk(cause.name),
-    [`${prefix}-address`]: bulk(peerAddress),
-    [`${prefix}-user`]: bulk(account.name),
-  };
-}
-
 /**
  * `KFORCE key [OWNER owner] [TOKEN token] [reason]`. With `OWNER`, only that owner loses the lock,
  * and only if it still holds it. With `TOKEN`, a later lease of the same owner stays too.
@@ -484,8 +464,7 @@ const kforce: Command = {
   purpose: 'force',
   group: 'lease',
   since: 'fencepost 0.1.0',
-  summary:
-    "Releases another client's lock. Returns 1, or 0 if none matches. Never deletes a counter.",
+  summary: "Releases another client's lock. Returns 1, or 0 if none matches. Deletes only locks.",
   complexity: 'O(1)',
   arguments: [
     KEY,
@@ -507,6 +486,7 @@ const kforce: Command = {
     const lease = keyspace.find(db, key);
     if (lease === undefined) return ZERO;
     if (kindOf(lease) === 'counter') return IS_COUNTER;
+    if (kindOf(lease) === 'data') return IS_DATA;
     if (hasToken && owner === undefined && lease.type === 'holders') return NEEDS_OWNER;
     const hold = owner === undefined ? lease : findHold(lease, owner);
     if (hold === undefined || (hasToken && hold.token !== Number(token))) return ZERO;
@@ -522,6 +502,10 @@ const IS_COUNTER = error(
     'If you are sure, delete it with DEL',
 );
 
+const IS_DATA = error(
+  'WRONGTYPE the key is a list or a rate limit, not a lock. If you are sure, delete it with DEL',
+);
+
 const LACKS_VALUE = error('ERR syntax error: write OWNER owner, TOKEN token, and then the reason');
 
 const NEEDS_OWNER = error('ERR the lock can have several holders: name the owner as well');
@@ -534,6 +518,5 @@ export const lockInspectionCommands: readonly Command[] = [
   kclients,
   kwaiters,
   kstats,
-  khistory,
   kforce,
 ];

@@ -130,7 +130,9 @@ const klock: Command = {
     } else if (mayWait(context, options) && context.isPollersTurn(db, key)) return NULL;
     keyspace.noteLocked(expiresAtMs);
     if (mode === 'exclusive') return integer(keyspace.lock(db, key, owner, expiresAtMs).token);
-    return integer(keyspace.join(db, key, owner, expiresAtMs, mode));
+    const token = keyspace.join(db, key, owner, expiresAtMs, mode);
+    if (mode === 'limit') keyspace.history.noteLimit({ db, key, token }, options.limit);
+    return integer(token);
   },
 };
 

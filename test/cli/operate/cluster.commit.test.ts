@@ -112,7 +112,9 @@ describe('fencepost cluster status', () => {
     const blockingReasons = () => ['node 4 is unreachable'];
     const { code, text } = await run(['status'], { ...viewOf(groups), blockingReasons });
     expect(text).toContain(`: ${state}, as seen by node 1\n`);
-    expect(text).toMatch(/\nLEADER +TERM.*\n(2|none) +6 .*\n\nthe cluster can't change.*\n$/);
+    expect(text).toMatch(
+      /\nLEADER +TERM.*\n(2|none) +6 .*\n\nwarning: the cluster can't change.*\n$/,
+    );
     expect(text).not.toMatch(/partition/i);
     expect(code).toBe(exitCode);
   });
@@ -166,7 +168,7 @@ describe('fencepost cluster status', () => {
       blockingReasons: reasonsToWait,
     });
     const reason = 'node 3 lost its data and node 4 is unreachable';
-    expect(text).toContain(`\npartition 1 can't change its members yet: ${reason}\n`);
+    expect(text).toContain(`\nwarning: partition 1 can't change its members yet: ${reason}\n`);
     expect(text).not.toContain('partition 0 can');
   });
 

@@ -161,7 +161,15 @@ describe('KHISTORY', () => {
     partition.runLine('KLOCK a you 1000');
     expect(plain(partition.runLine('KHISTORY a'))).toEqual([
       { event: 'granted', 'time-ms': partition.wallMs - 10, owner: 'me', token: 1, ...client },
-      { event: 'released', 'time-ms': partition.wallMs, owner: 'me', token: 1, ...client },
+      {
+        event: 'released',
+        'time-ms': partition.wallMs,
+        owner: 'me',
+        token: 1,
+        ...client,
+        end: 'released',
+        'held-ms': 10,
+      },
       { event: 'granted', 'time-ms': partition.wallMs, owner: 'you', token: 2, ...client },
     ]);
   });

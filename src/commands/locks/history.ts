@@ -1,0 +1,117 @@
+import { splitAddress as splitHost } from '../../base/address.ts';
+import { asciiUpper, type ByteString } from '../../base/byte-string.ts';
+import type { LeaseEnd } from '../../base/lease-ends.ts';
+import { holderOf } from '../../keyspace/grant.ts';
+import { type Holder, leaseOfHold, NEVER, splitAddress, tokenOf } from '../../keyspace/lease.ts';
+import type { Cause, LockEvent } from '../../keyspace/lock-history.ts';
+import { array, bulk, bulkOrNull, integer, map, ONE, type Reply } from '../../resp/reply.ts';
+import { SYNTAX_ERROR } from '../arguments.ts';
+import { type Command, KEY, ONE_KEY, word, wrongArity } from '../command.ts';
+import type { KeyContext } from '../context.ts';
+import { toUnixMs } from '../keys/expiry.ts';
+import { clientFields, hasDetails, kget, kwaiters, NOT_IN_SCRIPTS } from './lock-inspection.ts';
+import type { DetailsContext, Fields } from './lock-orders.ts';
+
+/** `KHISTORY key [DETAILS]` */
+export const khistory: Command = {
+  name: 'khistory',
+  arity: -2,
+  flags: ['readonly'],
+  keys: ONE_KEY,
+  group: 'lease',
+  since: 'fencepost 0.1.0',
+  summary: "Returns a lock's most recent events, such as granted, extended and released.",
+  complexity: 'O(N), where N is the number of events returned',
+  arguments: [KEY, { ...word('DETAILS'), optional: true }],
+  runs: 'keys',
+  execute(context, [, key = '', option, ...more]) {
+    if (more.length > 0) return wrongArity('khistory');
+    if (option === undefined) return describeEvents(context, key);
+    if (asciiUpper(option) !== 'DETAILS') return SYNTAX_ERROR;
+    return hasDetails(context) ? describeMoment(context, key) : NOT_IN_SCRIPTS;
+  },
+};
+
+/**
+ * Describes a lock's holders, queue, events and findings at one moment. Separate commands would
+ * contradict each other if the lock is busy. Omits the parts whose commands the user may not run.
+ */
+function describeMoment(context: DetailsContext, key: ByteString): Reply {
+  const { keyspace, db, caller, meter, hooks } = context;
+  const partOf = (name: string, command: Command, ...options: readonly string[]): Fields => {
+    const args = [command.name, key, ...options];
+    const isDenied = caller.account.permissions?.findDenial(command, args, meter) !== undefined;
+    return isDenied || command.runs !== 'keys' ? {} : { [name]: command.execute(context, args) };
+  };
+  // Expires a lease that is due, before its events are read.
+  keyspace.peek(db, key);
+  // Findings belong to the key, so a lease without a holder finds those of a free lock.
+  const never = { expiresAtMs: NEVER, serverExpiresAtMs: NEVER };
+  const free = leaseOfHold({ db, key }, '', { token: tokenOf(0), grant: '', ...never });
+  const { findings = array([]) } = hooks.activity.lockDetailsOf(context, free);
+  const lock = partOf('lock', kget, 'DETAILS');
+  return map({
+    events: describeEvents(context, key, true),
+    ...lock,
+    ...partOf('waiters', kwaiters),
+    // Like KGET, a finding shows the clients of the key.
+    ...('lock' in lock && { findings }),
+  });
+}
+
+function describeEvents(context: KeyContext, key: ByteString, hasUncommitted = false): Reply {
+  const { keyspace, db, meter } = context;
+  const { committed, history, nowMs } = keyspace;
+  const later = hasUncommitted ? { effects: keyspace.uncommittedEffects(), nowMs } : undefined;
+  const events = history.eventsOf(db, key, committed.find(db, key), meter, later);
+  return array(events.map((event) => describeEvent(context, event)));
+}
+
+/** The client is the holder. If another client caused the event, further fields name it. */
+function describeEvent(context: KeyContext, event: LockEvent): Reply {
+  const { kind, count, cause, atMs } = event;
+  const holder = holderOf(event);
+  const end = findEnd(event, holder);
+  return map({
+    event: bulk(kind),
+    'time-ms': integer(toUnixMs(context, atMs)),
+    owner: bulkOrNull(event.owner),
+    token: integer(event.token),
+    ...clientFields(holder),
+    ...(kind === 'extended' && { count: integer(count) }),
+    ...(cause && causeFields(cause)),
+    ...(end && { end: bulk(end) }),
+    ...(end && holder && { 'held-ms': integer(atMs - holder.sinceMs) }),
+    ...(atMs <= context.keyspace.pausedAtMs && { 'maybe-earlier': ONE }),
+  });
+}
+
+/** Returns how the event has ended its lease, if it has. */
+function findEnd(
+  { kind, circumstance, cause }: LockEvent,
+  holder: Holder | undefined,
+): LeaseEnd | undefined {
+  if (kind === 'granted' || kind === 'extended') return undefined;
+  if (circumstance === 'kept' || circumstance === 'flushed') return circumstance;
+  if (kind !== 'released' || cause === undefined || circumstance === 'owner-named') return kind;
+  if (holder === undefined) return 'removed';
+  const { peerAddress, account } = splitAddress(cause.peerAddress);
+  // A reader that deletes its shared lock is the actor of all holds, including its own.
+  if (peerAddress === holder.peerAddress) return 'released';
+  const isAlike =
+    cause.name === holder.name &&
+    account.name === holder.account.name &&
+    splitHost(peerAddress).host === splitHost(holder.peerAddress).host;
+  return isAlike ? 'removed' : 'deleted';
+}
+
+function causeFields(cause: Cause): Fields {
+  const { peerAddress, account } = splitAddress(cause.peerAddress);
+  const prefix = cause.kind === 'force' ? 'forced-by' : 'actor';
+  return {
+    ...(cause.kind === 'force' && { reason: bulk(cause.reason) }),
+    [`${prefix}-name`]: bulk(cause.name),
+    [`${prefix}-address`]: bulk(peerAddress),
+    [`${prefix}-user`]: bulk(account.name),
+  };
+}

@@ -1,0 +1,111 @@
+import { limits } from '../base/limits.ts';
+import { encodeText } from '../base/lossless-text.ts';
+import { ReplyError } from '../client/errors.ts';
+import type { HolderInfo } from '../client/lock-info.ts';
+import { readPairs } from './cluster-status.ts';
+import { findingGroupOf } from './doctor-report.ts';
+import { type Call, completeLock } from './inspect-locks.ts';
+import type { HistoryEvent, LeaseRecord, LockState, WaiterInfo } from './lock-details.ts';
+import { readEvents, readList } from './lock-history.ts';
+
+/**
+ * Reads a lock's holders, queue, history and findings, as far as the user may.
+ *
+ * @param allows returns whether the user may run a command
+ */
+export async function inspectState(
+  call: Call,
+  name: string,
+  allows: (...args: readonly string[]) => boolean,
+): Promise<LockState> {
+  const denied = ['KGET', 'KWAITERS', 'KHISTORY', 'KFORCE'].filter((it) => !allows(it, name));
+  const moment = denied.includes('KHISTORY') ? undefined : await findMoment(call, name);
+  const parts = moment ?? (await readParts(call, name, denied));
+  const lock = await completeLock(call, parts.get('lock'), name);
+  const holders = lock?.holders ?? [];
+  const findings = readList<Record<string, unknown>>(parts.get('findings')).map(findingGroupOf);
+  const fits = (owner: string | null): boolean =>
+    encodeText(name).length + encodeText(owner ?? '').length <= limits.lockBytesMax;
+  return {
+    lock,
+    waiters: readList<WaiterInfo>(parts.get('waiters')),
+    leases: leasesOf(readEvents(parts.get('events')), holders),
+    findings: lock?.findings ?? findings,
+    denied,
+    isOneMoment: moment !== undefined,
+    isTracked: fits(null) && holders.every(({ owner }) => fits(owner)),
+  };
+}
+
+/** The replies of `KHISTORY … DETAILS`, by their field. */
+type Parts = ReadonlyMap<string, unknown>;
+
+/** Returns undefined if the leader runs 0.10.0, which refuses or ignores `DETAILS`. */
+async function findMoment(call: Call, name: string): Promise<Parts | undefined> {
+  const reply = await call('KHISTORY', name, 'DETAILS').catch((failure) => {
+    if (!(failure instanceof ReplyError) || failure.code !== 'ERR') throw failure;
+  });
+  const parts = new Map(readPairs(reply));
+  return parts.has('events') ? parts : undefined;
+}
+
+async function readParts(call: Call, name: string, denied: readonly string[]): Promise<Parts> {
+  const read = async (field: string, command: string, ...options: readonly string[]) =>
+    [field, denied.includes(command) ? null : await call(command, name, ...options)] as const;
+  const lock = read('lock', 'KGET', 'DETAILS');
+  return new Map(
+    await Promise.all([lock, read('waiters', 'KWAITERS'), read('events', 'KHISTORY')]),
+  );
+}
+
+/**
+ * Converts the events of a lock to leases, the newest one first. A lease that has neither an end
+ * nor a holder is `unknown`.
+ */
+export function leasesOf(
+  events: readonly HistoryEvent[],
+  holders: readonly HolderInfo[],
+): readonly LeaseRecord[] {
+  const leases: LeaseRecord[] = [];
+  /** The positions of the leases that haven't ended. A reader can return with the same token. */
+  const open = new Map<string, number>();
+  for (const event of events) {
+    const id = idOf(event);
+    const at = (event.event === 'granted' ? undefined : open.get(id)) ?? leases.length;
+    // The grant may have dropped out of the history.
+    const lease = leases[at] ?? leaseOf(event);
+    if (event.end === undefined) {
+      leases[at] = event.event === 'extended' ? { ...lease, extension: event } : lease;
+      open.set(id, at);
+    } else {
+      const heldMs = event.heldMs ?? event.timeMs - lease.grantedMs;
+      const grantedMs = event.timeMs - heldMs;
+      leases[at] = { ...lease, grantedMs, heldMs, end: event.end, ending: event };
+      open.delete(id);
+    }
+  }
+  for (const holder of holders) {
+    const at = open.get(idOf(holder)) ?? -1;
+    const lease = leases[at];
+    if (lease !== undefined) leases[at] = { ...lease, end: 'held', heldMs: holder.heldMs };
+  }
+  return leases.reverse();
+}
+
+/** A collection has no owner, and changes its token while it is held. */
+function idOf({ token, owner }: Pick<HolderInfo, 'token' | 'owner'>): string {
+  return owner === null ? '' : `${token} ${owner}`;
+}
+
+function leaseOf(event: HistoryEvent): LeaseRecord {
+  const { owner, token, clientName, clientAddress, clientUser } = event;
+  return {
+    ...{ owner, token, clientName, clientAddress, clientUser },
+    grantedMs: event.timeMs,
+    maybeEarlier: event.maybeEarlier === true || event.event !== 'granted',
+    heldMs: null,
+    end: 'unknown',
+    extension: null,
+    ending: null,
+  };
+}
