@@ -1,4 +1,5 @@
-import { Feed, findLock, request, shownDb } from './feed.js';
+import { addressWith, navigate, parameter, shownDb } from './address.js';
+import { Feed, findLock, isForbidden, request } from './feed.js';
 import { count, duration } from './format.js';
 import { html } from './html.js';
 import {
@@ -10,7 +11,7 @@ import {
   mayHaveReconnected,
 } from './lock-table.js';
 import { isKept } from './minimum-hold.js';
-import { Problem, reading } from './notices.js';
+import { Aging, Problem, reading } from './notices.js';
 import { Component } from './packages/preact.js';
 
 /**
@@ -41,19 +42,26 @@ const views = { blocked: 'Blocking', age: 'Oldest' };
  * @extends {Component<Props>}
  */
 export class Attention extends Component {
-  state = { view: 'blocked', showsAll: false };
+  state = { showsAll: false };
+  #view = shownView();
   /** @type {Feed<{ view: string, locks: Row[] }>} */
   #feed = new Feed(
     async () => {
-      const { view } = this.state;
+      const view = this.#view;
       const locks = view === 'age' ? this.#loadSorted('age', heldMsOf) : this.#loadBlocking();
       return { view, locks: await locks };
     },
     () => this.setState({}),
-    () => this.state.view === 'age',
+    () => this.#view === 'age',
   );
 
   componentDidMount() {
+    void this.#feed.start();
+  }
+
+  componentDidUpdate() {
+    if (this.#view === shownView()) return;
+    this.#view = shownView();
     void this.#feed.start();
   }
 
@@ -85,7 +93,7 @@ export class Attention extends Component {
     /** @type {{ row: Row, sinceMs: number }[]} */
     const found = [];
     const path = `v1/locks?sort=${sort}&count=${longLength}`;
-    for (const { db } of this.props.databases ?? [{ db: shownDb }]) {
+    for (const { db } of this.props.databases ?? [{ db: shownDb() }]) {
       const { locks } = await request(path, { db, mayBeSlow: sort === 'age' });
       // Ages grow while the next database is read, so compare the times at which they began.
       const nowMs = performance.now();
@@ -96,12 +104,14 @@ export class Attention extends Component {
   }
 
   /** @param {string} view */
-  #select = (view) => this.setState({ view }, () => void this.#feed.start());
+  #select = (view) => navigate(addressWith({ view: view === 'age' ? view : '' }));
 
   render() {
-    const { view } = this.state;
+    const view = shownView();
     const { data, error } = this.#feed;
-    const where = this.props.databases === undefined ? `database ${shownDb}` : 'all databases';
+    if (isForbidden(error)) return null;
+    const list = data?.view === view && this.#list(data.locks);
+    const where = this.props.databases === undefined ? `database ${shownDb()}` : 'all databases';
     return html`
       <section class="attention">
         <header>
@@ -109,14 +119,15 @@ export class Attention extends Component {
           <${Choices} label="View" choices=${views} value=${view} onSelect=${this.#select} />
         </header>
         <${Problem} error=${error} />
-        ${data?.view === view ? this.#list(data.locks) : !error && reading}
+        ${list ? html`<${Aging} feed=${this.#feed}>${list}<//>` : !error && reading}
       </section>
     `;
   }
 
   /** @param {readonly Row[]} locks */
   #list(locks) {
-    const { view, showsAll } = this.state;
+    const view = shownView();
+    const { showsAll } = this.state;
     if (locks.length === 0 && view === 'age') return html`<p class="quiet">No locks are held.</p>`;
     if (locks.length === 0) {
       return html`
@@ -142,6 +153,10 @@ export class Attention extends Component {
       }
     `;
   }
+}
+
+function shownView() {
+  return parameter('view') === 'age' ? 'age' : 'blocked';
 }
 
 /** @param {Row} lock */

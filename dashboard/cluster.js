@@ -1,5 +1,5 @@
 import { isForbidden, ResponseError } from './feed.js';
-import { count, time } from './format.js';
+import { count, plural, sentenceOf, time } from './format.js';
 import { html } from './html.js';
 
 /**
@@ -15,9 +15,10 @@ import { html } from './html.js';
  *     state: string,
  *     role: string,
  *     version?: string | null,
+ *     lastError?: string,
  *   }[],
  *   partitions: { id: number, leader: number | null, voters: number[], learners: number[] }[],
- *   differingSettings?: { name: string, values: string }[],
+ *   warnings: string[],
  *   overloadWarning?: string,
  *   recoveryWarning?: string,
  * }} Cluster
@@ -31,19 +32,22 @@ import { html } from './html.js';
  * @param {import('./feed.js').Feed<Cluster>} feed
  * @returns {Health}
  */
-export function healthOf({ data, error, receivedAtMs }) {
+export function healthOf({ data, error, askedAtMs, isOld }) {
   if (isForbidden(error)) {
-    const text = 'The page shows the locks that you may read, but not the state of the cluster.';
-    return { level: 'warning', title: 'Your permissions are limited', text };
+    const text = 'You may not read the state of the cluster.';
+    return { level: 'unknown', title: 'Your permissions are limited', text };
   }
   if (error instanceof ResponseError) {
-    const title = error.status === 401 ? 'You are not logged in' : 'This node can’t respond yet';
+    const title = error.status < 500 ? 'This node refuses the page' : 'This node can’t respond yet';
     return { level: 'bad', title, text: error.message };
   }
-  if (error !== undefined) {
-    const since = receivedAtMs === 0 ? '' : `The page shows the state of ${time(receivedAtMs)}. `;
-    const text = `${since}It reconnects automatically.`;
-    return { level: 'bad', title: 'No connection to this node', text };
+  if (error !== undefined || isOld) {
+    const node = data === undefined ? 'this node' : `node ${data.node}`;
+    const since =
+      data === undefined ? '' : `It serves this page, and last responded at ${time(askedAtMs)}. `;
+    if (error === undefined) return { level: 'unknown', title: `Waiting for ${node}`, text: since };
+    const text = `${since}The page reconnects automatically.`;
+    return { level: 'bad', title: `No connection to ${node}`, text };
   }
   if (data === undefined) return { level: 'unknown', title: 'Connecting…', text: '' };
   return healthOfCluster(data);
@@ -57,7 +61,7 @@ export function healthOf({ data, error, receivedAtMs }) {
  * @returns {Health}
  */
 function healthOfCluster(cluster) {
-  const { nodes, state, differingSettings = [] } = cluster;
+  const { nodes, state, warnings } = cluster;
   const spare = spareCount(cluster);
   const summary = sentenceOf(state);
   if (spare < 0 || (state !== 'ok' && !state.startsWith('degraded'))) {
@@ -67,17 +71,18 @@ function healthOfCluster(cluster) {
   const sick = nodes.filter((node) => node.state !== 'up').map(({ id }) => id);
   const working = 'The service is working';
   if (cluster.overloadWarning !== undefined) {
-    const text = `${state === 'ok' ? '' : `${summary} `}${sentenceOf(cluster.overloadWarning)}`;
+    const text = state === 'ok' ? '' : summary;
     return { level: 'warning', title: 'Requests are waiting too long', text };
   }
   if (state === 'ok' && sick.length === 0 && cluster.recoveryWarning !== undefined) {
-    const text = sentenceOf(cluster.recoveryWarning);
-    return { level: 'warning', title: 'Some locks are refused after a recovery', text };
+    return { level: 'warning', title: 'Some locks are refused after a recovery', text: '' };
   }
-  if (state === 'ok' && sick.length === 0 && differingSettings.length > 0) {
-    const names = differingSettings.map(({ name }) => name).join(' and ');
-    const text = `${working}, but each leader applies its own value.`;
-    return { level: 'warning', title: `The nodes differ in ${names}`, text };
+  if (state === 'ok' && sick.length === 0 && warnings.length > 0) {
+    return {
+      level: 'warning',
+      title: working,
+      text: `It has ${plural(warnings.length, 'warning')}.`,
+    };
   }
   if (state === 'ok' && sick.length === 0) {
     const text = nodes.length > 1 ? `All ${nodes.length} nodes are up.` : 'This is a single node.';
@@ -89,11 +94,6 @@ function healthOfCluster(cluster) {
   const detail = state === 'ok' ? '' : `${summary} `;
   const risk = spare === 0 ? ', but stops if another node fails' : '';
   return { level: 'warning', title, text: `${detail}${working}${risk}.` };
-}
-
-/** @param {string} text */
-function sentenceOf(text) {
-  return `${text.charAt(0).toUpperCase()}${text.slice(1)}.`;
 }
 
 /** @param {Cluster} cluster */
@@ -131,21 +131,32 @@ function acknowledges(state) {
 }
 
 /**
+ * Lists the warnings of `fencepost cluster status`.
+ *
+ * @param {{ cluster: Cluster }} props
+ */
+export function Warnings({ cluster }) {
+  const items = cluster.warnings.map((text) => html`<li><b>Warning:</b> ${text}</li>`);
+  return html`<ol class="warnings">${items}</ol>`;
+}
+
+/**
  * Lists the nodes, the partitions that each one leads, and how far it lags.
  *
- * @param {{ cluster: Cluster, lags: readonly import('./numbers.js').Lag[] | undefined }} props
+ * @param {{
+ *   cluster: Cluster,
+ *   lags: readonly import('./numbers.js').Lag[] | undefined,
+ *   isOld: boolean,
+ * }} props all states come from the node that serves the page, so none is known if it is silent
  */
-export function Nodes({ cluster, lags }) {
-  const { node: self, nodes, partitions, differingSettings = [] } = cluster;
+export function Nodes({ cluster, lags, isOld }) {
+  const { node: self, nodes, partitions } = cluster;
+  const oldState = (/** @type {number} */ id) => (id === self ? 'no response' : 'unknown');
   // Partition 0 stores no locks.
   const hasOnePartition = partitions.length <= 2;
   return html`
     <section>
       <h2>Nodes</h2>
-      ${differingSettings.map(
-        ({ name, values }) =>
-          html`<p class="problem setting"><b>${name}</b> differs: ${values}</p>`,
-      )}
       <table class="nodes">
         <thead>
           <tr>
@@ -156,7 +167,8 @@ export function Nodes({ cluster, lags }) {
           </tr>
         </thead>
         <tbody>
-          ${nodes.map(({ id, clientAddress, state, role, version }) => {
+          ${nodes.map(({ id, clientAddress, role, version, lastError, ...node }) => {
+            const state = isOld ? oldState(id) : node.state;
             const about = [
               clientAddress,
               version && `version ${version}`,
@@ -167,6 +179,7 @@ export function Nodes({ cluster, lags }) {
             const led = partitions.filter(({ leader }) => leader === id);
             const ranges = rangesOf(led.map((partition) => partition.id)) || 'none';
             const leads = partitions[1]?.leader === id ? 'yes' : 'no';
+            const leadership = hasOnePartition ? leads : ranges;
             const lag = lags?.reduce(
               (sum, { node, entries }) => sum + (node === id ? entries : 0),
               0,
@@ -175,12 +188,13 @@ export function Nodes({ cluster, lags }) {
               <tr key=${id}>
                 <th scope="row">
                   ${id} <small>${about}</small>
+                  ${lastError && html`<small class="error">Last error: ${lastError}</small>`}
                 </th>
                 <td>
                   <span class=${`state ${levelOf(state)}`}>${state}</span>
                   ${role !== 'voter' && ` (${role})`}
                 </td>
-                <td>${hasOnePartition ? leads : ranges}</td>
+                <td>${isOld ? 'unknown' : leadership}</td>
                 <td>${logText(state, lag)}</td>
               </tr>
             `;
@@ -194,6 +208,7 @@ export function Nodes({ cluster, lags }) {
 /** @param {string} state */
 function levelOf(state) {
   if (state === 'up') return 'good';
+  if (state === 'unknown') return 'unknown';
   return state === 'slow-disk' || state === 'connecting' ? 'warning' : 'bad';
 }
 

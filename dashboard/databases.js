@@ -1,4 +1,4 @@
-import { shownDb } from './feed.js';
+import { addressWith, dbCount, hasWrongDb, navigate, shownDb } from './address.js';
 import { plural } from './format.js';
 import { html } from './html.js';
 import { encodePercents } from './names.js';
@@ -9,16 +9,14 @@ import { encodePercents } from './names.js';
  * @typedef {{ db: number, keys: number }} Database
  */
 
-const dbCount = 16;
-
 /**
- * Returns the address of a lock's page. The browser loads the page again for another database.
+ * Returns the address of a lock's page. In the same database, it keeps the list's parameters.
  *
  * @param {string} name
  * @param {number} db
  */
 export function lockUrl(name, db) {
-  return `${db === shownDb ? '' : `?db=${db}`}#/locks/${encodePercents(name)}`;
+  return `${db === shownDb() ? '' : `?db=${db}`}#/locks/${encodePercents(name)}`;
 }
 
 /**
@@ -30,15 +28,15 @@ export function DatabaseSelector({ databases }) {
   const options = Array.from({ length: dbCount }, (_, db) => {
     if (databases === undefined) return html`<option key=${db} value=${db}>Database ${db}</option>`;
     const keys = databases.find((each) => each.db === db)?.keys ?? 0;
-    if (keys === 0 && db !== 0 && db !== shownDb) return null;
+    if (keys === 0 && db !== 0 && db !== shownDb()) return null;
     return html`<option key=${db} value=${db}>Database ${db} (${plural(keys, 'key')})</option>`;
   });
   /** @param {Event & { currentTarget: HTMLSelectElement }} event */
-  const select = ({ currentTarget }) => {
-    location.search = `?db=${currentTarget.value}`;
-  };
+  const select = ({ currentTarget }) =>
+    navigate(addressWith({ db: currentTarget.value, page: '' }));
+  const value = hasWrongDb() ? '' : shownDb();
   return html`
-    <select aria-label="Database" value=${shownDb} onChange=${select}>${options}</select>
+    <select aria-label="Database" value=${value} onChange=${select}>${options}</select>
   `;
 }
 
@@ -50,7 +48,7 @@ export function DatabaseSelector({ databases }) {
 export function OtherDatabases({ databases = [], search }) {
   const query = search ? `&search=${encodePercents(search)}` : '';
   const links = databases
-    .filter(({ db }) => db !== shownDb)
+    .filter(({ db }) => db !== shownDb())
     .map(
       ({ db, keys }, at) =>
         html`${at > 0 && ', '}<a href=${`?db=${db}${query}`}>database ${db}</a>

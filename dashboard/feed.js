@@ -1,3 +1,5 @@
+import { shownDb } from './address.js';
+import { sentenceOf } from './format.js';
 import { lockPath, withExactFields } from './names.js';
 
 /** The server gives up on a partition without a leader after four seconds. */
@@ -9,10 +11,13 @@ const timeoutMs = 6_000;
  */
 const slowTimeoutMs = 120_000;
 
-const pauseMs = 2_000;
+/** The time from one request to the next. */
+const periodMs = 2_000;
 
-/** The pause after a slow response is this many times as long as the response took. */
-const pausePerResponse = 5;
+/** Data is old if the server hasn't confirmed it for this long. */
+const freshMs = 5_000;
+
+/** The pause after a scan is this many times as long as scans take. */
 const pausePerScan = 20;
 
 /** The server responded with an error. Any other error means that it didn't respond. */
@@ -25,8 +30,9 @@ export class ResponseError extends Error {
   constructor(status, detail, code) {
     super(code === 'CLUSTERDOWN' ? sentenceOf(detail.slice(code.length + 1)) : detail);
     this.status = status;
-    /** Whether the cause is an outage or the login, so that other requests fail too. */
-    this.isGeneral = code === 'CLUSTERDOWN' || status === 401;
+    this.code = code;
+    /** Whether the cause is an outage or the connection, so that other requests fail too. */
+    this.isGeneral = code === 'CLUSTERDOWN' || code === 'DENIED' || [401, 421].includes(status);
   }
 }
 
@@ -36,19 +42,24 @@ export class ResponseError extends Error {
  * @param {unknown} error
  */
 export function isForbidden(error) {
-  return error instanceof ResponseError && error.status === 403;
+  return error instanceof ResponseError && error.code === 'NOPERM';
 }
 
-/** The database that the page shows. */
-export const shownDb = Number(new URLSearchParams(globalThis.location?.search).get('db'));
+/** The login of all requests. Only this object has the password, so a reload forgets it. */
+export const login = {
+  /** The value of the header `Authorization`; '' for none. */
+  authorization: '',
+  /** Called if the server needs another login. */
+  onRefused: () => {},
+};
 
 /**
- * Returns the URL of a resource. `?db=1` in the address of the page selects a database.
+ * Returns the URL of a resource.
  *
  * @param {string} path
  * @param {number} [db]
  */
-export function urlOf(path, db = shownDb) {
+export function urlOf(path, db = shownDb()) {
   // `origin` contains no password.
   const url = new URL(path, location.origin + location.pathname);
   // `searchParams` would replace the bytes in the query that aren't UTF-8.
@@ -60,13 +71,26 @@ export function urlOf(path, db = shownDb) {
  * Sends a request to the HTTP port.
  *
  * @param {string} path
- * @param {RequestInit & { db?: number, mayBeSlow?: boolean }} [options]
+ * @param {Omit<RequestInit, 'headers'> & {
+ *   headers?: Record<string, string>,
+ *   db?: number,
+ *   mayBeSlow?: boolean,
+ *   authorization?: string,
+ * }} [options]
  * @returns {Promise<any>} the decoded JSON
  * @throws {ResponseError}
  */
-export async function request(path, { db, mayBeSlow, ...options } = {}) {
+export async function request(path, options = {}) {
+  const { db, mayBeSlow, authorization = login.authorization, ...init } = options;
   const signal = AbortSignal.timeout(mayBeSlow ? slowTimeoutMs : timeoutMs);
-  const response = await fetch(urlOf(path, db), { signal, ...options });
+  const headers = {
+    ...init.headers,
+    ...(authorization && { Authorization: authorization }),
+    // Keeps the browser from showing its own prompt for a password.
+    'X-Requested-With': 'fetch',
+  };
+  const response = await fetch(urlOf(path, db), { signal, ...init, headers });
+  if (response.status === 401 && authorization === login.authorization) login.onRefused();
   const text = response.status === 204 ? 'null' : await response.text();
   const body = JSON.parse(text, text.includes('Base64"') ? withExactFields : undefined);
   if (!response.ok) throw new ResponseError(response.status, body.detail, body.code);
@@ -87,7 +111,7 @@ export function findLock(name, db) {
   });
 }
 
-/** @type {Set<{ error: unknown }>} */
+/** @type {Set<Feed<unknown>>} */
 const runningFeeds = new Set();
 
 /** Returns an error that the page shows once, however many of its panels have got it. */
@@ -110,7 +134,10 @@ export class Feed {
   error;
   /** When `data` was received. */
   receivedAtMs = 0;
+  /** When `data` was requested. The server has read it at some time after that. */
+  askedAtMs = 0;
   #run = 0;
+  #isLoading = false;
   #load;
   #onChange;
   #isScan;
@@ -130,7 +157,13 @@ export class Feed {
 
   /** The time since `data` was received. Without new data, it stops, and so do all times shown. */
   get ageMs() {
-    return Math.min(Date.now() - this.receivedAtMs, 2 * pauseMs);
+    return Math.min(Date.now() - this.receivedAtMs, freshMs);
+  }
+
+  /** Whether `data` may no longer be true. */
+  get isOld() {
+    if (this.data === undefined) return false;
+    return this.error !== undefined || Date.now() - this.askedAtMs > freshMs;
   }
 
   /** Starts, or reads again without a pause. */
@@ -138,30 +171,46 @@ export class Feed {
     runningFeeds.add(this);
     this.#run += 1;
     const run = this.#run;
+    let lastTookMs = 0;
     while (run === this.#run) {
       await untilVisible();
       const isScan = this.#isScan();
       // Otherwise, each letter of a search would start another scan while the last one still runs.
       if (isScan) await this.#scan;
       if (run !== this.#run) return;
-      const startMs = performance.now();
+      const startMs = Date.now();
       const loading = this.#load().then(
         (data) => ({ data, error: undefined }),
         (error) => ({ data: this.data, error }),
       );
       if (isScan) this.#scan = loading;
+      this.#isLoading = true;
       const { data, error } = await loading;
       if (run !== this.#run) return;
-      if (error === undefined) this.receivedAtMs = Date.now();
+      this.#isLoading = false;
+      if (error === undefined) {
+        this.askedAtMs = startMs;
+        this.receivedAtMs = Date.now();
+      }
+      const isReconnected = error === undefined && isConnectionError(this.error);
       this.data = data;
       this.error = error;
+      if (isReconnected) Feed.#catchUp();
       this.#onChange();
-      const tookMs = error === undefined || isScan ? performance.now() - startMs : 0;
-      // A response may have waited for a paused node, which must not leave the page outdated.
-      const restMs = isScan
-        ? pausePerScan * tookMs
-        : pausePerResponse * Math.min(tookMs, timeoutMs);
-      await pause(Math.max(pauseMs, restMs));
+      const tookMs = error === undefined ? Date.now() - startMs : 0;
+      // One slow response may have waited for a paused node. Only two show that they are costly.
+      const costMs = Math.min(tookMs, lastTookMs);
+      lastTookMs = tookMs;
+      const restMs = isScan ? pausePerScan * costMs : Math.min(costMs, periodMs);
+      await pause(Math.max(periodMs - tookMs, restMs));
+    }
+  }
+
+  /** A request from before the reconnect may wait for its long timeout, without any response. */
+  static #catchUp() {
+    for (const feed of runningFeeds) {
+      const isWaiting = feed.isOld && feed.#isLoading;
+      if (isWaiting && !feed.#isScan()) void feed.start();
     }
   }
 
@@ -171,9 +220,9 @@ export class Feed {
   }
 }
 
-/** @param {string} text */
-function sentenceOf(text) {
-  return `${text.charAt(0).toUpperCase()}${text.slice(1)}.`;
+/** @param {unknown} error */
+function isConnectionError(error) {
+  return error !== undefined && !(error instanceof ResponseError);
 }
 
 /** @param {number} ms */

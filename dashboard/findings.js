@@ -3,7 +3,7 @@ import { isForbidden } from './feed.js';
 import { clientText, count, plural, shortText, time } from './format.js';
 import { html } from './html.js';
 import { displayText, escapeInvisible } from './names.js';
-import { Problem } from './notices.js';
+import { Aging, Problem } from './notices.js';
 import { Component } from './packages/preact.js';
 
 /** @import { DoctorReport, FindingGroup } from '../src/inspection/doctor-report.ts' */
@@ -11,16 +11,15 @@ import { Component } from './packages/preact.js';
 /** How many groups to show at first, so that the locks below stay within reach. */
 const shortLength = 3;
 
-/** @type {Readonly<Record<string, string | undefined>>} */
+/**
+ * The titles that differ from the words of their kind.
+ *
+ * @type {Readonly<Record<string, string | undefined>>}
+ */
 const titles = {
-  'late-holder': 'Late holder',
-  'lock-taken-away': 'Lock taken away',
   'mixed-databases': 'Holders in different databases',
-  'stuck-lock': 'Stuck lock',
   'no-expiry': 'Lock without an expiry',
-  'close-call': 'Close call',
   'redlock-without-quorum': 'Redlock without a quorum',
-  'outvoted-release': 'Outvoted release',
   'guard-does-not-fit': "The guard doesn't fit",
 };
 
@@ -41,7 +40,7 @@ export class Findings extends Component {
       <section class="doctor">
         <h2>Doctor <small>${summaryOf(data?.findings ?? [])}</small></h2>
         <${Problem} error=${error} />
-        ${data && this.#report(data)}
+        ${data && html`<${Aging} feed=${this.props.feed}>${this.#report(data)}<//>`}
       </section>
     `;
   }
@@ -91,6 +90,11 @@ export function Groups({ groups, lockName }) {
   return html`<ol>${items}</ol>`;
 }
 
+/** @param {string} kind such as `late-holder` */
+function titleOf(kind) {
+  return titles[kind] ?? `${kind.charAt(0).toUpperCase()}${kind.slice(1).replaceAll('-', ' ')}`;
+}
+
 /** @param {FindingGroup} group */
 function idOf({ kind, pattern, clientName, clientHost, clientUser }) {
   return JSON.stringify([kind, pattern, clientName, clientHost, clientUser]);
@@ -113,7 +117,7 @@ function Group({ group, lockName }) {
       <details>
         <summary>
           <h3>
-            <span class=${`state ${serious ? 'bad' : 'warning'}`}>${titles[kind] ?? kind}</span>
+            <span class=${`state ${serious ? 'bad' : 'warning'}`}>${titleOf(kind)}</span>
             ${serious && html` <small class="danger">serious</small>`}
             ${pattern !== lockName && html` <span class="name">${displayText(pattern)}</span>`}
           </h3>

@@ -15,6 +15,11 @@ export function plural(number, noun) {
   return `${count(number)}${space}${noun}${number === 1 ? '' : 's'}`;
 }
 
+/** @param {string} text */
+export function sentenceOf(text) {
+  return `${text.charAt(0).toUpperCase()}${text.slice(1)}.`;
+}
+
 /**
  * Formats a length of time with at most two units.
  *

@@ -1,17 +1,25 @@
-import { OtherDatabases } from './databases.js';
-import { Feed, request, shownDb } from './feed.js';
-import { count } from './format.js';
+import { addressWith, navigate, parameter, shownDb } from './address.js';
+import { lockUrl, OtherDatabases } from './databases.js';
+import { Feed, ResponseError, request } from './feed.js';
+import { count, shortText } from './format.js';
 import { html } from './html.js';
 import { Choices, heldMsOf, LockTable } from './lock-table.js';
-import { encodePercents, patternsOf } from './names.js';
-import { Example, Problem, reading } from './notices.js';
+import { encodePercents, patternsOf, textsOf } from './names.js';
+import { Aging, Example, Problem, reading } from './notices.js';
 import { Component } from './packages/preact.js';
 
 /**
  * @import { Row } from './lock-table.js'
  * @typedef {readonly (string | null)[]} Position the cursor of each pattern; null at its end
  * @typedef {'all' | keyof typeof measures} Sort
- * @typedef {{ sort: Sort, locks: Row[], next?: Position | undefined, examined: number }} Page
+ * @typedef {{ search: string, sort: Sort, cursors: readonly Position[] }} View `cursors` are the
+ *   starts of the pages up to the current one; the first is empty
+ * @typedef {View & {
+ *   locks: Row[],
+ *   next?: Position | undefined,
+ *   examined: number,
+ *   isNamesOnly?: boolean,
+ * }} Page
  */
 
 const pageLength = 20;
@@ -23,6 +31,9 @@ const searchLength = 10;
 const sortedLength = 50;
 
 const sorts = { all: 'All', age: 'Oldest', refusals: 'Most refused', waiters: 'Most waiting' };
+
+const namesOnlyText =
+  'A leader runs an earlier release, so the search finds only names, with the same capitals.';
 
 /** The server sorts the locks of each pattern, and the page merges the lists by these values. */
 const measures = {
@@ -43,29 +54,47 @@ const measures = {
  * @extends {Component<LockListProps>}
  */
 export class LockList extends Component {
-  state = {
-    search: new URLSearchParams(location.search).get('search') ?? '',
-    sort: /** @type {Sort} */ ('all'),
-    /** The starts of the pages up to the current one. The first is empty. */
-    cursors: /** @type {Position[]} */ ([[]]),
-  };
+  /** The view that the feed reads. */
+  #viewText = JSON.stringify(shownView());
   /** @type {Feed<Page>} */
   #feed = new Feed(
     () => this.#load(),
     () => this.setState({}),
-    () => this.state.sort === 'age',
+    () => shownView().sort === 'age',
   );
 
   /** @returns {Promise<Page>} */
   async #load() {
-    const { search, sort, cursors } = this.state;
-    const queries = patternsOf(search).map((each) => `v1/locks?pattern=${encodePercents(each)}`);
+    const view = shownView();
+    const patterns = patternsOf(view.search).map((each) => `pattern=${encodePercents(each)}`);
+    if (view.search === '') return await this.#read(view, patterns);
+    // Only a pattern can ask for the empty name.
+    const searches = textsOf(view.search).map((it) =>
+      it ? `search=${encodePercents(it)}` : 'pattern=',
+    );
+    try {
+      return await this.#read(view, [...searches, ...patterns.slice(searches.length)]);
+    } catch (error) {
+      // A leader of 0.10.0 knows only patterns.
+      if (!(error instanceof ResponseError) || error.status !== 400) throw error;
+      return { ...(await this.#read(view, patterns)), isNamesOnly: true };
+    }
+  }
+
+  /**
+   * @param {View} view
+   * @param {readonly string[]} filters the page has the locks that pass any of them
+   * @returns {Promise<Page>}
+   */
+  async #read(view, filters) {
+    const { search, sort, cursors } = view;
+    const queries = filters.map((filter) => `v1/locks?${filter}`);
     /** @type {Map<string, Row>} */
     const found = new Map();
     /** @param {{ locks: Row[] }} page */
     const add = ({ locks }) => {
       for (const lock of locks) {
-        if (lock.kind === undefined) found.set(lock.name, { ...lock, db: shownDb });
+        if (lock.kind === undefined) found.set(lock.name, { ...lock, db: shownDb() });
       }
     };
     if (sort !== 'all') {
@@ -74,7 +103,7 @@ export class LockList extends Component {
         add(await request(`${query}&sort=${sort}&count=${sortedLength}`, options));
       }
       const locks = [...found.values()].sort((a, b) => measures[sort](b) - measures[sort](a));
-      return { sort, locks: locks.slice(0, sortedLength), examined: 0 };
+      return { ...view, locks: locks.slice(0, sortedLength), examined: 0 };
     }
     const next = [...(cursors.at(-1) ?? [])];
     const hasMore = () => next.some((cursor) => cursor !== null);
@@ -90,10 +119,16 @@ export class LockList extends Component {
       examined += length;
     } while (hasMore() && found.size < pageLength && examined < searchLength * length);
     const locks = [...found.values()].sort((a, b) => (a.name < b.name ? -1 : 1));
-    return { sort, locks, next: hasMore() ? next : undefined, examined };
+    return { ...view, locks, next: hasMore() ? next : undefined, examined };
   }
 
   componentDidMount() {
+    void this.#feed.start();
+  }
+
+  componentDidUpdate() {
+    if (this.#viewText === JSON.stringify(shownView())) return;
+    this.#viewText = JSON.stringify(shownView());
     void this.#feed.start();
   }
 
@@ -101,37 +136,41 @@ export class LockList extends Component {
     this.#feed.stop();
   }
 
-  /** @param {{ search?: string, sort?: Sort, cursors: Position[] }} change */
-  #show(change) {
-    this.setState(change, () => void this.#feed.start());
-  }
-
   render() {
-    const { search, sort, cursors } = this.state;
+    const { search, sort, cursors } = shownView();
     const { error } = this.#feed;
     const data = this.#feed.data?.sort === sort ? this.#feed.data : undefined;
     return html`
       <section class="list">
         <header>
-          <h2>Locks <small>in database ${shownDb}</small></h2>
+          <h2>Locks <small>in database ${shownDb()}</small></h2>
           <${Choices}
             label="Order"
             choices=${sorts}
             value=${sort}
-            onSelect=${(/** @type {Sort} */ sort) => this.#show({ sort, cursors: [[]] })}
+            onSelect=${(/** @type {Sort} */ sort) => show({ sort, cursors: [[]] })}
           />
           <input
             type="search"
-            aria-label="Search locks by name or pattern"
-            placeholder="Name or pattern, such as order:*"
+            aria-label="Search locks by name, owner, client or pattern"
+            placeholder="Name, owner, client or order:*"
             value=${search}
             onInput=${(
               /** @type {Event & { currentTarget: HTMLInputElement }} */ { currentTarget },
-            ) => this.#show({ search: currentTarget.value, cursors: [[]] })}
+            ) => show({ search: currentTarget.value, cursors: [[]] })}
           />
         </header>
         <${Problem} error=${error} />
-        ${data ? this.#page(data) : !error && reading}
+        ${data ? html`<${Aging} feed=${this.#feed}>${this.#page(data)}<//>` : !error && reading}
+        ${data?.isNamesOnly && html`<p class="quiet">${namesOnlyText}</p>`}
+        ${
+          // A free lock has a history, and a user may read a lock without the right to list them.
+          search !== '' &&
+          !data?.locks.length &&
+          html`
+            <p><a href=${lockUrl(search, shownDb())}>Open the page of “${shortText(search)}”</a></p>
+          `
+        }
         ${
           (cursors.length > 1 || data?.next) &&
           html`
@@ -139,14 +178,14 @@ export class LockList extends Component {
             <button
               type="button"
               disabled=${cursors.length === 1}
-              onClick=${() => this.#show({ cursors: cursors.slice(0, -1) })}
+              onClick=${() => show({ cursors: cursors.slice(0, -1) })}
             >
               Previous
             </button>
             <button
               type="button"
               disabled=${data?.next === undefined}
-              onClick=${() => data?.next && this.#show({ cursors: [...cursors, data.next] })}
+              onClick=${() => data?.next && show({ cursors: [...data.cursors, data.next] })}
             >
               ${search === '' ? 'Next' : 'Search further'}
             </button>
@@ -163,7 +202,7 @@ export class LockList extends Component {
     if (locks.length === 0) {
       return html`
         ${this.#emptyText(page)}
-        <${OtherDatabases} databases=${this.props.databases} search=${this.state.search} />
+        <${OtherDatabases} databases=${this.props.databases} search=${page.search} />
       `;
     }
     const isCut = sort !== 'all' && locks.length === sortedLength;
@@ -174,10 +213,9 @@ export class LockList extends Component {
   }
 
   /** @param {Page} page */
-  #emptyText({ sort, next, examined }) {
-    const { search, cursors } = this.state;
-    const where = `in database ${shownDb}`;
-    const noLock = `No lock ${where}${search && ` that matches “${search}”`}`;
+  #emptyText({ search, sort, cursors, next, examined }) {
+    const where = `in database ${shownDb()}`;
+    const noLock = `No lock ${where}${search && ` that matches “${shortText(search)}”`}`;
     if (sort === 'refusals') return html`<p>${noLock} is known to have been refused.</p>`;
     if (sort === 'waiters') return html`<p>${noLock} has a queue.</p>`;
     if (next && search === '') return html`<p>This page has only counters and other data.</p>`;
@@ -189,4 +227,30 @@ export class LockList extends Component {
       <${Example} name="report" />
     `;
   }
+}
+
+/**
+ * Reads the view from the address. `page` has the cursors of the pages after the first.
+ *
+ * @returns {View}
+ */
+function shownView() {
+  const sort = parameter('sort');
+  const pages = parameter('page').match(/(\d{1,16}|end)(\.(\d{1,16}|end))*/g) ?? [];
+  const cursors = pages.map((page) =>
+    page.split('.').map((each) => (each === 'end' ? null : each)),
+  );
+  const search = parameter('search');
+  const isSorted = sort === 'age' || sort === 'refusals' || sort === 'waiters';
+  if (isSorted) return { search, sort, cursors: [[]] };
+  return { search, sort: 'all', cursors: [[], ...cursors] };
+}
+
+/** @param {Partial<View>} change */
+function show(change) {
+  const { search, sort, cursors } = { ...shownView(), ...change };
+  const pages = cursors.slice(1).map((page) => page.map((each) => each ?? 'end').join('.'));
+  const address = addressWith({ search, sort: sort === 'all' ? '' : sort, page: pages.join('-') });
+  // Back doesn't undo a search letter by letter.
+  navigate(address, { replaces: 'search' in change });
 }

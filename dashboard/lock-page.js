@@ -1,47 +1,48 @@
+import { shownDb } from './address.js';
 import { lockUrl, OtherDatabases } from './databases.js';
-import { Feed, findLock, ResponseError, request, shownDb } from './feed.js';
+import { Feed, findLock, request } from './feed.js';
 import { Groups } from './findings.js';
-import { clientText, count, holderName, ownerText, plural, wholeSeconds } from './format.js';
+import { ForceDialog } from './force-dialog.js';
+import { clientText, count, ownerText, plural, wholeSeconds } from './format.js';
+import { Client, holdId, SignsOfLife } from './holder.js';
 import { html } from './html.js';
-import { Connection, troubleOf } from './lock-table.js';
-import { base64Of, displayText, escapeInvisible, lockPath } from './names.js';
-import { Example, Problem } from './notices.js';
+import { troubleOf } from './lock-table.js';
+import { displayText, escapeInvisible, lockPath } from './names.js';
+import { Aging, Example, Problem, reading } from './notices.js';
 import { Component, createRef } from './packages/preact.js';
 import { TimeLeft } from './time-left.js';
-import { grantId, grantsOf, Timeline } from './timeline.js';
+import { Timeline } from './timeline.js';
 
 /**
  * @import { HolderDetails, LockDetails } from '../src/inspection/lock-details.ts'
+ * @import { LockState, WaiterInfo } from '../src/inspection/lock-details.ts'
  * @import { Database } from './databases.js'
- * @import { HistoryEvent } from '../src/inspection/lock-history.ts'
- * @typedef {'owner' | 'clientName' | 'clientAddress' | 'clientUser'} ClientField
- * @typedef {Pick<HolderDetails, ClientField>} ClientInfo
- * @typedef {ClientInfo & { waitingMs: number }} Waiter
- * @typedef {{
- *   lock: LockDetails | null,
- *   waiters: Waiter[],
- *   events: HistoryEvent[],
- *   otherDbs: number[],
- * }} Data `otherDbs` are the databases that have the key, if this one doesn't
+ * @import { ClientInfo } from './holder.js'
+ * @typedef {LockState & { otherDbs: number[] }} Data `otherDbs` are the databases that have the
+ *   key, if this one doesn't
  */
 
-const sharedText = 'Clients that share the lock have the same token.';
+const untrackedText = 'The server doesn’t track the history of a lock with such a long name.';
 
-const noResponse = 'The server did not respond, so the lock may or may not be released.';
+const separateText =
+  'The server has read the holders, the queue and the history one after the other, as it does ' +
+  'for a leader of an earlier release. If the lock is busy, they may not agree.';
 
-/** How many holders, waiting clients and grants to show at first. */
+/** How many holders, waiting clients and leases to show at first. */
 const shortLength = 12;
 
 /** @typedef {{ name: string, databases: readonly Database[] | undefined }} LockPageProps */
 
 /**
- * One lock: its holders, whether they are alive, the clients that it blocks, and its history.
+ * One lock at one moment: its holders, whether they are alive, the clients that it blocks, and its
+ * history.
  *
  * @extends {Component<LockPageProps>}
  */
 export class LockPage extends Component {
   state = {
-    showsAll: false,
+    showsAllWaiters: false,
+    showsAllLeases: false,
     /** Selects holders by their owner or client. */
     search: '',
     /** The holder that the user is about to release. */
@@ -56,17 +57,13 @@ export class LockPage extends Component {
 
   /** @returns {Promise<Data>} */
   async #load() {
-    const { name } = this.props;
-    const [lock, { waiters }, { events }] = await Promise.all([
-      findLock(name, shownDb),
-      request(lockPath(name, '/waiters'), { mayBeSlow: true }),
-      request(lockPath(name, '/history'), { mayBeSlow: true }),
-    ]);
-    const otherDbs = [];
-    for (const { db } of lock === null ? (this.props.databases ?? []) : []) {
-      if (db !== shownDb && (await findLock(name, db)) !== null) otherDbs.push(db);
-    }
-    return { lock, waiters, events, otherDbs };
+    const { name, databases = [] } = this.props;
+    /** @type {LockState} */
+    const state = await request(lockPath(name, '/state'), { mayBeSlow: true });
+    const others = databases.filter(({ db }) => state.lock === null && db !== shownDb());
+    // This is only a hint, and the user may be confined to one database.
+    const found = await Promise.all(others.map(({ db }) => findLock(name, db).catch(() => null)));
+    return { ...state, otherDbs: others.filter((_, at) => found[at]).map(({ db }) => db) };
   }
 
   componentDidMount() {
@@ -82,110 +79,126 @@ export class LockPage extends Component {
     const { name } = this.props;
     const { data, error } = this.#feed;
     const { forced } = this.state;
-    // The dialog follows the connection of its lease, and never moves on to another lease.
-    const holder = forced && data?.lock?.holders.find((each) => grantId(each) === grantId(forced));
+    const feed = this.#feed;
     return html`
       <main class=${data?.lock ? troubleOf(data.lock) : ''}>
-        <p><a href="#/">← All locks${shownDb > 0 && ` of database ${shownDb}`}</a></p>
+        <p><a href="#/">← All locks${shownDb() > 0 && ` of database ${shownDb()}`}</a></p>
         <h1 class="name" tabindex="-1" ref=${this.#heading}>${displayText(name)}</h1>
         <${Problem} error=${error} />
-        ${data && this.#sections(data)}
+        ${data ? html`<${Aging} feed=${feed}>${this.#sections(data)}<//>` : !error && reading}
         ${
           forced &&
           html`
-            <${ForceDialog} name=${name} holder=${holder ?? forced} onClose=${this.#closeDialog} />
+            <${ForceDialog} ...${{ name, feed }} holder=${forced} onClose=${this.#closeDialog} />
           `
         }
       </main>
     `;
   }
 
-  #closeDialog = () => {
+  /** @param {boolean} isReleased */
+  #closeDialog = (isReleased) => {
     this.setState({ forced: undefined });
+    // The browser returns the focus to the holder's button, which is about to disappear.
+    if (isReleased || document.activeElement?.localName !== 'button')
+      this.#heading.current?.focus();
     void this.#feed.start();
   };
 
   /** @param {Data} data */
-  #sections({ lock, waiters, events, otherDbs }) {
+  #sections(data) {
+    const { lock, waiters, findings, denied, isOneMoment } = data;
     if (lock?.kind === 'counter') return html`<${Counter} value=${lock.owner} />`;
-    const { ageMs } = this.#feed;
-    const holders = lock?.holders ?? [];
-    const grants = grantsOf(events, holders, ageMs);
-    const isShared = new Set(grants.map(({ token }) => token)).size < grants.length;
-    const { showsAll } = this.state;
-    const shown = showsAll ? grants : grants.slice(0, shortLength);
+    if (lock?.kind === 'data') return html`<${OtherData} />`;
+    const free = denied.includes('KGET') ? deniedNote('the holders', 'KGET') : this.#free(data);
     return html`
-      ${
-        lock === null
-          ? this.#free(otherDbs)
-          : html`
-              <${Groups} groups=${lock.findings} lockName=${this.props.name} />
-              <div class="columns">
-                ${this.#holders(lock, ageMs)} ${this.#blocked(lock, waiters, ageMs)}
-              </div>
-            `
-      }
-      <section>
-        <h2>Tokens</h2>
-        <p class="quiet">
-          Each grant gets a larger token. A database that rejects smaller ones is safe from owners
-          that have lost the lock without noticing. ${isShared && sharedText}
-        </p>
-        ${
-          grants.length === 0 &&
-          html`
-            <p>No client has held this lock recently. Take it for a minute:</p>
-            <${Example} name=${this.props.name} />
-          `
-        }
-        <${Timeline} grants=${shown} />
-        ${
-          Math.max(grants.length, waiters.length) > shortLength &&
-          html`
-          <button type="button" onClick=${() => this.setState({ showsAll: !showsAll })}>
-            ${showsAll ? 'Show less' : 'Show more'}
-          </button>
-        `
-        }
+      ${lock ? html`<p class="mode">${modeText(lock, waiters)}</p>` : free}
+      ${!isOneMoment && !denied.includes('KHISTORY') && html`<p class="quiet">${separateText}</p>`}
+      <${Groups} groups=${findings} lockName=${this.props.name} />
+      <div class="columns">
+        ${lock && this.#holders(lock, !denied.includes('KFORCE'))}
+        ${(lock || waiters.length > 0) && this.#blocked(data)}
+      </div>
+      <section class="history">
+        <h2>History</h2>
+        ${denied.includes('KHISTORY') ? deniedNote('the history', 'KHISTORY') : this.#history(data)}
       </section>
     `;
   }
 
-  /** @param {readonly number[]} otherDbs */
-  #free(otherDbs) {
+  /** @param {Data} data */
+  #history({ lock, leases, isTracked }) {
+    if (!isTracked && lock === null) return html`<p>${untrackedText}</p>`;
+    if (leases.length === 0 && lock === null) {
+      return html`
+        <p>The server remembers no lease of this lock. Take it for a minute:</p>
+        <${Example} name=${this.props.name} />
+      `;
+    }
+    const shown = this.state.showsAllLeases ? leases : leases.slice(0, shortLength);
+    const advice = lock && findTokenAdvice(lock);
+    return html`
+      ${advice && html`<p class="quiet">${advice}</p>`}
+      ${!isTracked && html`<p>The name and the owner are too long for a history.</p>`}
+      <${Timeline} leases=${shown} ageMs=${this.#feed.ageMs} />
+      ${this.#moreButton('showsAllLeases', leases.length)}
+    `;
+  }
+
+  /**
+   * @param {'showsAllLeases' | 'showsAllWaiters'} field
+   * @param {number} length
+   */
+  #moreButton(field, length) {
+    if (length <= shortLength) return null;
+    const showsAll = this.state[field];
+    return html`
+      <button type="button" onClick=${() => this.setState({ [field]: !showsAll })}>
+        ${showsAll ? 'Show less' : `Show ${count(length - shortLength)} more`}
+      </button>
+    `;
+  }
+
+  /** @param {Data} data */
+  #free({ otherDbs, leases }) {
     const { name, databases } = this.props;
     return html`
-      <p>The lock is free in database ${shownDb}.</p>
+      <p>The lock is free in database ${shownDb()}.</p>
       ${otherDbs.map(
         (db) => html`
           <p class="elsewhere"><a href=${lockUrl(name, db)}>Database ${db} has this key.</a></p>
         `,
       )}
-      ${otherDbs.length === 0 && html`<${OtherDatabases} databases=${databases} />`}
+      ${otherDbs.length + leases.length === 0 && html`<${OtherDatabases} databases=${databases} />`}
     `;
   }
 
   /**
    * Most libraries poll instead of joining the queue, so refused clients count as blocked too.
    *
-   * @param {LockDetails} lock
-   * @param {readonly Waiter[]} waiters
-   * @param {number} ageMs
+   * @param {Data} data
    */
-  #blocked({ blockedText }, waiters, ageMs) {
-    const waiting = waiters.slice(0, this.state.showsAll ? undefined : shortLength).map(
+  #blocked({ lock, waiters, denied, isTracked }) {
+    const { showsAllWaiters } = this.state;
+    const hasReaders = [lock, ...waiters].some((each) => each?.mode === 'shared');
+    const waiting = waiters.slice(0, showsAllWaiters ? undefined : shortLength).map(
       (waiter) => html`
         <li>
           <${Client} ...${waiter} />
-          <span class="number">${wholeSeconds(waiter.waitingMs + ageMs)}</span>
+          <span class="wish">${wishOf(waiter, hasReaders || lock?.mode === 'limit')}</span>
+          <span class="number">${wholeSeconds(waiter.waitingMs + this.#feed.ageMs)}</span>
         </li>
       `,
     );
+    const isCut = showsAllWaiters && (lock?.waiters ?? 0) > waiters.length;
     return html`
       <section class="blocked">
         <h2>Blocked clients</h2>
-        <p>${escapeInvisible(blockedText)}</p>
+        ${lock && html`<p>${blockedText(lock, isTracked)}</p>`}
+        ${denied.includes('KWAITERS') && deniedNote('the queue', 'KWAITERS')}
         ${waiting.length > 0 && html`<ol class="waiters">${waiting}</ol>`}
+        ${isCut && html`<p class="quiet">The server lists only the first ${waiters.length}.</p>`}
+        ${this.#moreButton('showsAllWaiters', waiters.length)}
       </section>
     `;
   }
@@ -194,15 +207,16 @@ export class LockPage extends Component {
    * A lock can have thousands of holders, so the page shows the first ones and a search.
    *
    * @param {LockDetails} lock
-   * @param {number} ageMs
+   * @param {boolean} mayForce
    */
-  #holders({ holders, holderCount = holders.length }, ageMs) {
+  #holders({ mode, holders, holderCount = holders.length }, mayForce) {
+    const noun = mode === 'shared' ? 'reader' : 'holder';
     const { search } = this.state;
     const found = search === '' ? holders : holders.filter((each) => matches(each, search));
     const rest = found.length - shortLength;
     return html`
       <section>
-        <h2>${holderCount > 1 ? plural(holderCount, 'holder') : 'Holder'}</h2>
+        <h2>${holderCount > 1 || mode === 'shared' ? plural(holderCount, noun) : 'Holder'}</h2>
         ${
           holderCount > holders.length &&
           html`<p class="quiet">The server lists only the first ${count(holders.length)}.</p>`
@@ -221,36 +235,111 @@ export class LockPage extends Component {
             />
           `
         }
-        ${found.slice(0, shortLength).map((holder) => this.#holder(holder, ageMs))}
+        ${found.slice(0, shortLength).map((holder) => this.#holder(holder, mayForce))}
         ${rest > 0 && html`<p class="quiet">Search to find the other ${count(rest)}.</p>`}
+        ${!mayForce && html`<p class="quiet">Your user may not force a release (KFORCE).</p>`}
       </section>
     `;
   }
 
   /**
    * @param {HolderDetails} holder
-   * @param {number} ageMs
+   * @param {boolean} mayForce
    */
-  #holder(holder, ageMs) {
+  #holder(holder, mayForce) {
+    const { ageMs } = this.#feed;
     const { owner, token, ttlMs, heldMs } = holder;
     const held = heldMs === null ? 'unknown' : wholeSeconds(heldMs + ageMs);
     return html`
-      <div class="lease" key=${grantId(holder)}>
+      <div class="lease" key=${holdId(holder)}>
         <${Client} ...${holder} />
         <dl>
-          <div><dt>Connection</dt> <dd>${connectionOf(holder)}</dd></div>
-          <div><dt>Extended</dt> <dd>${escapeInvisible(holder.extensionText)}</dd></div>
+          <${SignsOfLife} holder=${holder} />
           <div><dt>Held for</dt> <dd class="number">${held}</dd></div>
           <div><dt>Time left</dt> <dd><${TimeLeft} ttlMs=${ttlMs} ageMs=${ageMs} /></dd></div>
           <div><dt>Token</dt> <dd class="number">${token}</dd></div>
           <div><dt>Owner</dt> <dd class="code">${ownerText(owner) ?? 'unknown'}</dd></div>
         </dl>
-        <button type="button" class="danger" onClick=${() => this.setState({ forced: holder })}>
-          Force release…
-        </button>
+        ${
+          mayForce &&
+          html`
+            <button type="button" class="danger" onClick=${() => this.setState({ forced: holder })}>
+              Force release…
+            </button>
+          `
+        }
       </div>
     `;
   }
+}
+
+/**
+ * A semaphore's limit is that of each request. The leader knows the limit of the newest holder, or
+ * after a failover only those in the queue.
+ *
+ * @param {LockDetails} lock
+ * @param {readonly WaiterInfo[]} waiters
+ */
+function modeText({ mode, limit, holders }, waiters) {
+  if (mode === 'exclusive') return 'Exclusive lock: it has one holder at a time.';
+  if (mode === 'shared')
+    return 'Shared lock: readers hold it together, and a writer waits for all.';
+  if (mode === null) {
+    const kind = holders[0]?.mayHaveOthers ? 'semaphore or read lock' : 'lock';
+    return `A hash or a set, which may be the ${kind} of a client library.`;
+  }
+  if (limit !== undefined) return `Semaphore with a limit of ${plural(limit, 'holder')}.`;
+  const wanted = waiters.find((waiter) => waiter.limit !== undefined)?.limit;
+  if (wanted === undefined)
+    return 'Semaphore. Its limit is unknown until a client next acquires it.';
+  return `Semaphore. The first waiting client asks for a limit of ${plural(wanted, 'holder')}.`;
+}
+
+/**
+ * The holders of a semaphore have different tokens at the same time, so none may be rejected.
+ *
+ * @param {LockDetails} lock
+ */
+function findTokenAdvice({ mode, holders }) {
+  if (mode === 'limit' || holders[0]?.mayHaveOthers) return undefined;
+  const rule =
+    mode === 'shared'
+      ? 'Readers that overlap share a token, and each writer gets a larger one.'
+      : 'Each grant gets a larger token.';
+  const use = 'A database that rejects smaller ones is safe from owners that have lost the lock';
+  return `${rule} ${use} without noticing.`;
+}
+
+/**
+ * @param {LockDetails} lock
+ * @param {boolean} isTracked
+ */
+function blockedText({ blockedText, waiters, refusals, refusalsKnownMs }, isTracked) {
+  if (!isTracked && refusalsKnownMs === 0) {
+    const queue = waiters > 0 ? `The queue has ${plural(waiters, 'client')}. ` : '';
+    return `${queue}The server doesn’t track the refusals of a lock with such a long name.`;
+  }
+  const overlap = waiters > 0 && refusals > 0 ? ' Joining the queue counts as one refusal.' : '';
+  return escapeInvisible(blockedText) + overlap;
+}
+
+/**
+ * @param {WaiterInfo} waiter
+ * @param {boolean} isMixed whether the lock is also used with several holders
+ */
+function wishOf({ mode, limit }, isMixed) {
+  if (mode === 'shared') return 'reader';
+  if (mode === 'limit') return limit === undefined ? 'one of several' : `limit ${count(limit)}`;
+  if (mode === null) return 'waits for data';
+  return isMixed ? 'writer' : '';
+}
+
+/**
+ * @param {string} part
+ * @param {string} command
+ */
+function deniedNote(part, command) {
+  return html`<p class="denied">Your user may not read ${part} of this lock (${command}).</p>`;
 }
 
 /**
@@ -259,7 +348,7 @@ export class LockPage extends Component {
  */
 function matches({ owner, clientName, clientAddress, clientUser }, search) {
   const texts = [ownerText(owner), clientText(clientName, clientAddress, clientUser)];
-  return texts.some((text) => text?.includes(search));
+  return texts.some((text) => text?.toUpperCase().includes(search.toUpperCase()));
 }
 
 /** @param {{ value: string | null }} props the value is null for a hash or a sorted set */
@@ -275,90 +364,14 @@ function Counter({ value }) {
   `;
 }
 
-/** @param {ClientInfo} client */
-function Client(client) {
-  const { clientName, clientAddress, clientUser, owner } = client;
-  // A client without a name and an owner already has its address as its name.
-  const address = clientName || owner !== null ? clientAddress : null;
-  const rest = clientText(null, address, clientUser);
-  return html`<span class="client"><b>${holderName(client)}</b> <small>${rest}</small></span>`;
-}
-
-/** @param {HolderDetails} holder */
-function connectionOf(holder) {
-  return html`<${Connection} holder=${holder} text=${escapeInvisible(holder.connectionText)} />`;
-}
-
-/** @typedef {{ name: string, holder: HolderDetails, onClose: () => void }} ForceDialogProps */
-
-/**
- * Asks for a reason before it releases a lock.
- *
- * @extends {Component<ForceDialogProps>}
- */
-class ForceDialog extends Component {
-  state = { problem: '' };
-  /** @type {import('preact').RefObject<HTMLDialogElement | null>} */
-  #element = createRef();
-
-  componentDidMount() {
-    this.#element.current?.showModal();
-  }
-
-  /** @param {SubmitEvent & { currentTarget: HTMLFormElement }} event */
-  #submit = async (event) => {
-    event.preventDefault();
-    const reason = String(new FormData(event.currentTarget).get('reason')).trim();
-    const { owner, token } = this.props.holder;
-    // Not a later lease of the same owner, which may work again.
-    try {
-      await request(lockPath(this.props.name, '/force'), {
-        method: 'POST',
-        headers: { 'Content-Type': 'application/json', 'If-Match': `"${token}"` },
-        body: JSON.stringify({ reason, ownerBase64: owner === null ? undefined : base64Of(owner) }),
-      });
-      this.#close();
-    } catch (error) {
-      const isResponse = error instanceof ResponseError;
-      this.setState({ problem: isResponse ? error.message : noResponse });
-    }
-  };
-
-  #close = () => this.#element.current?.close();
-
-  render() {
-    const { holder, onClose } = this.props;
-    const { problem } = this.state;
-    return html`
-      <dialog ref=${this.#element} aria-labelledby="force-title" onClose=${onClose}>
-        <form onSubmit=${this.#submit}>
-          <h2 id="force-title">Release this lock?</h2>
-          <p class="name">${displayText(this.props.name)}</p>
-          <p>
-            <${Client} ...${holder} /> loses the lease with token ${holder.token} at once,
-            and the next client gets the lock. The holder isn’t told, and may continue to work.
-          </p>
-          <dl>
-            <div><dt>Connection</dt> <dd>${connectionOf(holder)}</dd></div>
-            <div><dt>Extended</dt> <dd>${escapeInvisible(holder.extensionText)}</dd></div>
-          </dl>
-          <label for="reason">Reason</label>
-          <input
-            id="reason"
-            name="reason"
-            required
-            pattern=".*\\S.*"
-            maxlength="200"
-            autocomplete="off"
-          />
-          <small>The history of the lock shows it, with your address.</small>
-          ${problem && html`<p class="problem" role="alert">${problem}</p>`}
-          <p class="buttons">
-            <button type="button" onClick=${this.#close}>Cancel</button>
-            <button class="danger">Release the lock</button>
-          </p>
-        </form>
-      </dialog>
-    `;
-  }
+function OtherData() {
+  return html`
+    <section>
+      <h2>Data</h2>
+      <p>
+        This key is a list or a rate limit, not a lock, so it can’t be released. To delete it with
+        its content, use <code>DEL</code>.
+      </p>
+    </section>
+  `;
 }

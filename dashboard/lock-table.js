@@ -11,6 +11,8 @@ import { TimeLeft } from './time-left.js';
 
 const unknown = html`<span class="quiet">unknown</span>`;
 
+const modeNames = { shared: 'shared', limit: 'semaphore' };
+
 const connectionLevels = { open: 'good', closed: 'bad', unknown: 'unknown' };
 
 /**
@@ -54,6 +56,7 @@ function row(lock, ageMs, showsDb) {
     <tr key=${`${db} ${name}`} class=${troubleOf(lock)}>
       <th scope="row">
         <a class="name" href=${lockUrl(name, db)}>${shortText(name)}</a>
+        ${lock.mode && lock.mode !== 'exclusive' && html` <small>${modeNames[lock.mode]}</small>`}
         ${isStuck(lock) && html` <small class="danger">stuck</small>`}
       </th>
       ${showsDb && html`<td class="db number" data-label="database">${db}</td>`}

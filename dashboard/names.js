@@ -25,7 +25,7 @@ export function withExactFields(_name, value) {
  * @param {string} text
  */
 export function displayText(text) {
-  if (!/^$|^[" ]| $/.test(text) && text.search(invisible) === -1) return text;
+  if (!/^$|^[" ]| $/.test(text) && escapeInvisible(text) === text) return text;
   return `"${escapeInvisible(text.replace(/["\\]/g, '\\$&'))}"`;
 }
 
@@ -36,12 +36,14 @@ export function displayText(text) {
  */
 export function escapeInvisible(text) {
   return text.replace(
-    invisible,
-    (found) => shortEscapes.get(found) ?? hexOf(found, '\\x').toLowerCase(),
+    invisibleOrEmoji,
+    (found, emoji) => emoji ?? shortEscapes.get(found) ?? hexOf(found, '\\x').toLowerCase(),
   );
 }
 
-const invisible = /[\p{Cc}\p{Cf}\p{Cs}\p{Zl}\p{Zp}]|(?! )\p{Zs}/gu;
+/** A joiner in a standard emoji changes its picture, so it is visible. */
+const invisibleOrEmoji =
+  /((?=\P{ASCII})\p{RGI_Emoji})|[\p{Cc}\p{Cf}\p{Cs}\p{Zl}\p{Zp}]|(?! )\p{Zs}/gv;
 
 const shortEscapes = new Map([
   ['\n', '\\n'],
@@ -69,13 +71,22 @@ export function lockPath(name, part = '') {
  */
 export function patternsOf(search) {
   if (search === '') return ['*'];
+  const parts = textsOf(search).map((text) => text && `*${text.replace(/[*?[\\]/g, '\\$&')}*`);
+  return /[*?[]/.test(search) ? [...parts, search] : parts;
+}
+
+/**
+ * Returns the texts that a search can mean: itself, and the text that `displayText` shows that way.
+ *
+ * @param {string} search
+ */
+export function textsOf(search) {
   const unescaped = decode(
     encode(search.replace(/^"(.*)"$/s, '$1')).replace(/\\(x[0-9a-f]{2}|[nrt"\\])/g, (_, code) =>
       code.length === 3 ? byteOf(code.slice(1)) : JSON.parse(`"\\${code}"`),
     ),
   );
-  const parts = [search, unescaped].map((text) => text && `*${text.replace(/[*?[\\]/g, '\\$&')}*`);
-  return [...new Set(/[*?[]/.test(search) ? [...parts, search] : parts)];
+  return [...new Set([search, unescaped])];
 }
 
 /**

@@ -1,6 +1,7 @@
-import { ResponseError, urlOf } from './feed.js';
+import { isForbidden, ResponseError, urlOf } from './feed.js';
+import { time, wholeSeconds } from './format.js';
 import { html } from './html.js';
-import { lockPath } from './names.js';
+import { escapeInvisible, lockPath } from './names.js';
 
 /** Stands in for a list until the server has sorted it. */
 export const reading = html`<p class="quiet">Reading…</p>`;
@@ -21,6 +22,26 @@ export function Example({ name }) {
 }
 
 /**
+ * Dims the data of a feed once it is old, and says how old it is.
+ *
+ * @param {{ feed: import('./feed.js').Feed<unknown>, children: unknown }} props
+ */
+export function Aging({ feed, children }) {
+  return html`
+    ${
+      feed.isOld &&
+      html`
+        <p class="old">
+          Not confirmed for ${wholeSeconds(Date.now() - feed.askedAtMs)}. This is the state
+          of ${time(feed.askedAtMs)}.
+        </p>
+      `
+    }
+    <div class=${feed.isOld ? 'stale' : ''}>${children}</div>
+  `;
+}
+
+/**
  * Shows the error response of one panel. The top of the page shows a lost connection, and the
  * errors that concern all panels.
  *
@@ -28,22 +49,22 @@ export function Example({ name }) {
  */
 export function Problem({ error }) {
   if (!(error instanceof ResponseError) || error.isGeneral) return null;
-  return html`<p class="problem" role="alert">${error.message}</p>`;
+  const text = escapeInvisible(error.message);
+  if (!isForbidden(error)) return html`<p class="problem" role="alert">${text}</p>`;
+  return html`<p class="denied">Your user may not read this. <small>${text}</small></p>`;
 }
 
 /**
- * Explains why the panels are dimmed. If the password has changed, the browser asks for the new one
- * only when it loads the page again.
+ * Explains why the panels are dimmed.
  *
  * @param {{ error: ResponseError, isExplained: boolean }} props `isExplained` is true if the top
  *   line of the page gives the cause
  */
 export function GeneralProblem({ error, isExplained }) {
-  const login = html`<button type="button" onClick=${() => location.reload()}>Log in</button>`;
   return html`
     <p class="problem" role="alert">
       The page can’t read the locks, so anything below may be out of date.
-      ${!isExplained && ` ${error.message}`} ${error.status === 401 && login}
+      ${!isExplained && ` ${error.message}`}
     </p>
   `;
 }

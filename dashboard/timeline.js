@@ -4,85 +4,17 @@ import {
   holderName,
   ownerText,
   plural,
+  shortText,
   time,
   wholeSeconds,
 } from './format.js';
 import { html } from './html.js';
-import { isMinimumHold } from './minimum-hold.js';
 import { displayText } from './names.js';
 
 /**
- * @import { HistoryEvent } from '../src/inspection/lock-history.ts'
- * @import { HolderInfo } from '../src/client/lock-info.ts'
+ * @import { LeaseRecord } from '../src/inspection/lock-details.ts'
+ * @typedef {LeaseRecord & { startMs: number, endMs: number }} Grant
  */
-
-/**
- * One lease of the lock, from its grant to its end.
- *
- * @typedef {{
- *   id: string,
- *   token: number,
- *   owner: string | null,
- *   clientName: string | null,
- *   clientAddress: string | null,
- *   clientUser: string | null,
- *   startMs: number,
- *   endMs: number,
- *   end: 'held' | 'released' | 'expired' | 'kept' | 'forced' | 'replaced' | 'deleted',
- *   extended: HistoryEvent | undefined,
- *   last: HistoryEvent,
- * }} Grant
- */
-
-/**
- * Converts the events of a lock to grants, the latest one first.
- *
- * @param {readonly HistoryEvent[]} events
- * @param {readonly HolderInfo[]} holders
- * @param {number} ageMs the time since the server sent them
- * @returns {Grant[]}
- */
-export function grantsOf(events, holders, ageMs) {
-  /** @type {Map<string, Grant>} */
-  const grants = new Map();
-  const holdersById = new Map(holders.map((holder) => [grantId(holder), holder]));
-  for (const event of events) {
-    const { token, owner, clientName, clientAddress, clientUser, timeMs } = event;
-    const id = grantId(event);
-    let grant = grants.get(id);
-    if (event.event === 'granted') {
-      const holder = holdersById.get(id);
-      const heldMs = holder === undefined ? 0 : (holder.heldMs ?? 0) + ageMs;
-      grant = {
-        id,
-        token,
-        owner,
-        clientName,
-        clientAddress,
-        clientUser,
-        startMs: timeMs,
-        endMs: timeMs + heldMs,
-        // FLUSHALL deletes a lock without an event.
-        end: holder === undefined ? 'deleted' : 'held',
-        extended: undefined,
-        last: event,
-      };
-      grants.set(id, grant);
-    }
-    // The oldest events may be incomplete.
-    if (grant === undefined) continue;
-    grant.last = event;
-    if (event.event === 'extended') grant.extended = event;
-    else if (event.event !== 'granted') Object.assign(grant, { end: event.event, endMs: timeMs });
-    if (grant.end === 'expired' && isMinimumHold(owner, timeMs - grant.startMs)) grant.end = 'kept';
-  }
-  return [...grants.values()].reverse();
-}
-
-/** @param {{ token: number, owner: string | null }} hold */
-export function grantId({ token, owner }) {
-  return `${token} ${owner}`;
-}
 
 /**
  * Returns a function that converts a time to a position from 0 to 1. The scale is linear while the
@@ -123,9 +55,14 @@ function scaleOf(grants, endMs) {
 /**
  * Shows each grant as a step: time runs to the right, and tokens increase upwards.
  *
- * @param {{ grants: readonly Grant[] }} props
+ * @param {{ leases: readonly LeaseRecord[], ageMs: number }} props `ageMs` is the time since the
+ *   server sent the leases
  */
-export function Timeline({ grants }) {
+export function Timeline({ leases, ageMs }) {
+  const grants = leases.map((lease) => {
+    const lengthMs = (lease.heldMs ?? 0) + (lease.end === 'held' ? ageMs : 0);
+    return { ...lease, startMs: lease.grantedMs, endMs: lease.grantedMs + lengthMs };
+  });
   const isHeld = grants.some(({ end }) => end === 'held');
   const scale = scaleOf(grants, isHeld ? 0 : Date.now());
   return html`
@@ -133,6 +70,10 @@ export function Timeline({ grants }) {
       ${grants.map((grant, at) => {
         const id = `grant-${grant.token}-${at}`;
         const next = grants[at - 1];
+        // A reader can return with the same token.
+        const turn = grants
+          .slice(at)
+          .filter((it) => it.token === grant.token && it.owner === grant.owner).length;
         const from = scale(grant.startMs);
         const to = scale(grant.endMs);
         // Several clients can hold a shared lock, and then there are no steps.
@@ -140,14 +81,17 @@ export function Timeline({ grants }) {
         const bar = { left: percent(from), width: percent(to - from) };
         const step = isStep && { left: percent(to), width: percent(scale(next.startMs) - to) };
         return html`
-          <li key=${grant.id} class=${`grant ${grant.end}`}>
+          <li key=${`${grant.token} ${grant.owner} ${turn}`} class=${`grant ${grant.end}`}>
             <button type="button" aria-describedby=${id}>
               <span class="token"><span class="hidden">Token </span>${grant.token}</span>
               <span class="track">
                 <span class="bar" style=${bar}></span>
                 ${step && html`<span class="step" style=${step}></span>`}
               </span>
-              <span class="end">${endText(grant)}</span>
+              <span class="end">
+                ${endText(grant)}
+                ${grant.ending?.reason && html`<q>${displayText(grant.ending.reason)}</q>`}
+              </span>
               <span class="owner">${holderName(grant)}</span>
             </button>
             <${Details} id=${id} grant=${grant} left=${percent(Math.min(to, 0.6) * 0.6)} />
@@ -167,39 +111,57 @@ function percent(part) {
 }
 
 /** @param {Grant} grant */
-function endText({ end, startMs, endMs }) {
+function endText({ end, ending, startMs, endMs }) {
   if (end === 'held') return html`<b>held</b> for ${wholeSeconds(endMs - startMs)}`;
-  if (end === 'kept') return html`<b>kept</b> for ${duration(endMs - startMs)}`;
-  if (end === 'deleted') return html`<b>deleted</b>`;
-  return html`<b>${end}</b> after ${duration(endMs - startMs)}`;
+  if (ending === null) return html`<b>end unknown</b>`;
+  const length = duration(endMs - startMs);
+  if (end === 'kept') return html`<b>kept</b> for ${length}`;
+  const { forcedByName, forcedByAddress, actorName, actorAddress } = ending;
+  const client = forcedByName || forcedByAddress || actorName || actorAddress;
+  const actor = end === 'removed' ? 'another connection' : client && shortText(client);
+  const by = actor && end !== 'released' && end !== 'expired' ? ` by ${actor}` : '';
+  return html`<b>${end === 'unknown' ? 'ended' : end}</b>${by} after ${length}`;
 }
 
 /** What the words for an end mean. */
 const meanings = {
   held: 'The owner still holds the lock.',
   released: 'The owner released the lock.',
+  deleted: 'Another client deleted the lock.',
+  removed:
+    'Another connection with the holder’s name and host removed the lock. It may belong to the ' +
+    'holder’s pool, or to another client.',
   expired: 'The owner neither extended nor released the lock in time.',
   kept: 'The owner kept the lock on purpose, until the end of its --hold-at-least.',
   forced: 'An operator released the lock.',
   replaced: 'A command such as SET gave the lock to another owner.',
-  deleted: 'The whole database was deleted (FLUSHALL).',
+  flushed: 'FLUSHALL or FLUSHDB deleted the whole database.',
+  unknown: 'The server doesn’t say how this lease ended.',
 };
+
+/**
+ * The history's clock stops during an outage, so earlier events appear too recent.
+ *
+ * @param {{ timeMs: number, maybeEarlier?: boolean }} event
+ */
+function timeOf({ timeMs, maybeEarlier }) {
+  return `${time(timeMs)}${maybeEarlier ? ' or earlier' : ''}`;
+}
 
 /** @param {{ id: string, grant: Grant, left: string }} props */
 function Details({ id, grant, left }) {
-  const { owner, startMs, endMs, end, extended, last } = grant;
+  const { owner, grantedMs, maybeEarlier, end, extension, ending } = grant;
   const rows = [
     ['Owner', ownerText(owner)],
     ['Client', clientText(grant.clientName, grant.clientAddress, grant.clientUser)],
-    ['Granted', time(startMs)],
+    ['Granted', timeOf({ timeMs: grantedMs, maybeEarlier })],
     [
       'Extended',
-      extended && `${plural(extended.count ?? 1, 'time')}, last at ${time(extended.timeMs)}`,
+      extension && `${plural(extension.count ?? 1, 'time')}, last at ${timeOf(extension)}`,
     ],
-    ['Ended', end !== 'held' && end !== 'deleted' && time(endMs)],
-    ['Reason', last.reason && displayText(last.reason)],
-    ['Changed by', clientText(last.actorName, last.actorAddress, last.actorUser)],
-    ['Forced by', clientText(last.forcedByName, last.forcedByAddress, last.forcedByUser)],
+    ['Ended', ending && timeOf(ending)],
+    ['Ended by', clientText(ending?.actorName, ending?.actorAddress, ending?.actorUser)],
+    ['Forced by', clientText(ending?.forcedByName, ending?.forcedByAddress, ending?.forcedByUser)],
   ];
   return html`
     <div id=${id} role="tooltip" class="details" style=${{ '--left': left }}>

@@ -5,28 +5,36 @@ vi.mock('../../dashboard/html.js', () => ({
   html: (strings: TemplateStringsArray, ...values: unknown[]) => String.raw(strings, ...values),
 }));
 const path = '../../dashboard/cluster.js';
-const { healthOf, Nodes } = await import(path);
+const { healthOf, Nodes, Warnings } = await import(path);
 
 /** Returns a response of `GET /v1/cluster`. Nodes after the third are learners. */
 function clusterOf(state: string, states: string, partition: object = {}) {
   const nodes = states.split(' ').map((each, at) => ({ id: at + 1, state: each, role: 'voter' }));
   const partitions = [{ id: 1, leader: 1, voters: [1, 2, 3], ...partition }];
-  return { node: 1, state, nodes, partitions };
+  return { node: 1, state, nodes, partitions, warnings: [] };
 }
 
-test('the page names a setting in which the nodes differ', () => {
-  const differingSettings = [{ name: 'max-ttl', values: '"60" on node 1, "0" on nodes 2 and 3' }];
-  const data = { ...clusterOf('ok', 'up up up'), differingSettings };
-  expect(healthOf({ data })).toMatchObject({
-    level: 'warning',
-    title: 'The nodes differ in max-ttl',
-  });
-  expect(Nodes({ cluster: data, lags: [] })).toContain('differs: "60" on node 1');
+test('a cluster with any warning is not shown as good', () => {
+  const data = { ...clusterOf('ok', 'up up up'), warnings: ['the clock of node 2 is ahead'] };
+  expect(healthOf({ data })).toMatchObject({ level: 'warning' });
+  expect(Warnings({ cluster: data })).toContain('the clock of node 2 is ahead');
+});
+
+test('no node is shown as up while the node of the page is silent', () => {
+  const data = clusterOf('ok', 'up up up');
+  const health = healthOf({ data, isOld: true, askedAtMs: 1 });
+  expect(health).toMatchObject({ level: 'unknown', title: 'Waiting for node 1' });
+  const table = Nodes({ cluster: data, lags: undefined, isOld: true });
+  expect(table).toContain('bad>no response<');
+  expect(table).not.toContain('>up<');
 });
 
 test('the page shows an overload', () => {
   const data = { ...clusterOf('ok', 'up up up'), overloadWarning: 'node 2 is overloaded' };
-  expect(healthOf({ data })).toMatchObject({ level: 'warning', text: 'Node 2 is overloaded.' });
+  expect(healthOf({ data })).toMatchObject({
+    level: 'warning',
+    title: 'Requests are waiting too long',
+  });
 });
 
 test('the page reports nothing as good before the first response', () => {

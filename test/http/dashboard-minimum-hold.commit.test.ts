@@ -6,11 +6,12 @@ test.skipIf(lacksChromium())(
   'the dashboard distinguishes a minimum hold from an abandoned lock',
   { tags: 'nightly', timeout: 120_000 },
   async () => {
-    const { http, page, texts } = await startServerAndBrowser();
+    const { http, page, texts } = await startServerAndBrowser({ args: ['--lease-guard', '50'] });
     const env = { FENCEPOST_PORT: String(http.process.port) };
     const fencepost = (line: string) => runFencepost(line.split(' '), { env });
 
-    await fencepost('run ended --hold-at-least 3s -- true');
+    // The guard delays the expiry by more than the five seconds that a late extension may add.
+    await fencepost('run ended --hold-at-least 12s -- true');
     await page.goto(http.url);
     const askForBoth = async () => {
       await fencepost('run kept --hold-at-least 1h -- true');

@@ -152,13 +152,14 @@ describe.skipIf(lacksChromium())('an operator looks for a stuck lock in Chromium
     await page.locator('input[type=search]').fill('sync');
     await see('No lock in database 0 that matches');
     await page.locator('.elsewhere a').click();
-    await expect.poll(() => texts('.list tbody a')).toEqual(['sync']);
+    // The client `sync-7` holds both.
+    await expect.poll(() => texts('.list tbody a')).toEqual(['hourly', 'sync']);
     expect(await texts('option:checked')).toEqual(['Database 1 (2 keys)']);
     await open('/#/locks/sync');
     await see('The lock is free in database 0');
     await page.locator('::-p-text(Database 1 has this key)').click();
     await see('sync-7');
-    await Promise.all([page.waitForNavigation(), page.select('select', '2')]);
+    await page.select('select', '2');
     await see('The lock is free in database 2');
   });
 
@@ -177,7 +178,7 @@ describe.skipIf(lacksChromium())('an operator looks for a stuck lock in Chromium
     // The doctor has seen no release of such a lock.
     expect((await texts('main'))[0]).not.toMatch(/stuck/i);
     await page.locator('::-p-text(Force release)').click();
-    await see('Release this lock?');
+    await see('End this lease?');
     expect((await texts('dialog'))[0]).toMatch(/sync-7 .*closed/i);
     await confirmRelease();
     await see('The lock is free in database 1');

@@ -3,7 +3,7 @@ import { type Browser, launch, type Page } from 'puppeteer-core';
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 import { Connection } from '../harness/connection.ts';
 import { CarelessClients } from '../harness/locking-bugs.ts';
-import { executablePath, lacksChromium } from './chromium.ts';
+import { executablePath, lacksChromium, logIn } from './chromium.ts';
 import { HttpServer } from './http-client.ts';
 
 const inDatabase5 = [
@@ -23,10 +23,13 @@ afterAll(async () => {
   await http?.stop(); // no effect if the last test has stopped it
 });
 
-test('the page needs the password', async () => {
-  const { status, headers } = await http.ask('GET', '/');
-  expect(status).toBe(401);
-  expect(headers['www-authenticate']).toMatch(/^Basic /);
+test('the page loads without the password, but its data needs it', async () => {
+  expect((await http.ask('GET', '/')).status).toBe(200);
+  for (const path of ['/v1/user', '/v1/locks/a/state']) {
+    const { status, headers } = await http.ask('GET', path);
+    expect(status).toBe(401);
+    expect(headers['www-authenticate']).toMatch(/^Basic /);
+  }
 });
 
 test('only the files of the page are served', async () => {
@@ -62,7 +65,8 @@ describe.skipIf(lacksChromium())('the dashboard in Chromium', () => {
     browser = await launch({ executablePath, args: ['--no-sandbox'] });
     page = await browser.newPage();
     page.setDefaultTimeout(100_000);
-    await page.authenticate({ username: 'default', password: 'secret' });
+    // Logs in again after each reload. `dashboard-login.commit.test.ts` uses the form.
+    await page.setExtraHTTPHeaders({ authorization: 'Bearer secret' });
     page.on('pageerror', (failure) => failures.push(String(failure)));
     page.on('console', (message) => {
       // The browser reports each free lock, whose status is 404.
@@ -194,8 +198,8 @@ describe.skipIf(lacksChromium())('the dashboard in Chromium', () => {
     await client.send('ACL', 'SETUSER', 'bob', 'on', '>pw', '+@lock', '~app:*');
     await client.send('KLOCK', 'app:1', 'bob', '60000');
     const own = await (await browser.createBrowserContext()).newPage();
-    await own.authenticate({ username: 'bob', password: 'pw' });
     await own.goto(http.url);
+    await logIn(own, 'bob', 'pw');
     await own.locator('::-p-text(Your permissions are limited)').wait();
     await own.locator('::-p-text(app:1)').wait();
     expect(await own.$$eval('table.locks a', (links) => links.length)).toBe(1);
@@ -250,7 +254,7 @@ describe.skipIf(lacksChromium())('the dashboard in Chromium', () => {
       expect(text).not.toMatch(/[\p{Cf}\p{Cs}]/u);
       expect(await page.$('.doctor img')).toBeNull();
       expect(await pageWidth()).toBe(390);
-      await Promise.all([page.waitForNavigation(), link.evaluate((each) => Object(each).click())]);
+      await link.evaluate((each) => Object(each).click());
       await page.locator('.grant.expired').wait();
       await see('All locks of database 5');
       expect(await page.$eval('h1', (heading) => heading.textContent)).toBe(shown);
@@ -279,6 +283,6 @@ describe.skipIf(lacksChromium())('the dashboard in Chromium', () => {
   test('a lost connection is shown', { tags: 'nightly' }, async () => {
     expect(failures).toEqual([]);
     await http.stop();
-    await see('No connection to this node');
+    await see('No connection to node 1');
   });
 });
