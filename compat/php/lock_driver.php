@@ -125,7 +125,7 @@ final class SymfonySession implements Session
                     return false;
                 }
             },
-            token: fn () => $this->databases === [] ? $this->findToken($key) : findListToken(
+            token: fn () => findListToken(
                 $this->connections[0],
                 $name,
                 $key->getState(SymfonyStore::class),
@@ -146,23 +146,6 @@ final class SymfonySession implements Session
 
         // By default, Symfony releases a lock when the object that represents it is destroyed.
         return [$key, (new LockFactory($store))->createLockFromKey($key, $ttl, autoRelease: false)];
-    }
-
-    /**
-     * KGET doesn't know the owners in a sorted set, so a script checks them. It gets a hash of the
-     * owner: a node without a vote would answer for the owner as a server that lacks the lock.
-     */
-    private function findToken(Key $key): ?int
-    {
-        $script = "for _, member in ipairs(redis.call('ZRANGE', KEYS[1], 0, -1)) do
-            if redis.sha1hex(member) == ARGV[1] then return redis.call('KGET', KEYS[1])[4] end
-        end";
-        $args = [(string) $key, sha1($key->getState(SymfonyStore::class))];
-        $redis = $this->connections[0];
-
-        return $redis instanceof Predis\Client
-            ? $redis->eval($script, 1, ...$args)
-            : ($redis->eval($script, $args, 1) ?: null);
     }
 
     /**
@@ -332,7 +315,8 @@ function findListToken(
     string $owner,
     array $databases,
 ): ?int {
-    $command = ['KGET', $key, 'OWNER', $owner, 'DATABASES', ...$databases];
+    $list = $databases === [] ? [] : ['DATABASES', ...$databases];
+    $command = ['KGET', $key, 'OWNER', $owner, ...$list];
     $reply = $redis instanceof Redis
         ? $redis->rawCommand(...$command)
         : $redis->executeRaw($command);

@@ -1,4 +1,3 @@
-import { readFileSync } from 'node:fs';
 import { afterAll, beforeAll, beforeEach, describe, expect, test } from 'vitest';
 import { Connection } from '../harness/connection.ts';
 import { type ServerProcess, startServer } from '../harness/server-process.ts';
@@ -76,14 +75,6 @@ test('the history shows one lock while the owners of a collection change', async
   await run('HSET history B 1; HDEL history A; HDEL history B', other);
   const events = (await run('KHISTORY history')) as unknown[][];
   expect(events.map(([, kind]) => kind)).toEqual(['granted', 'released']);
-});
-
-test('the documented script returns the token only to an owner', async () => {
-  const page = readFileSync(new URL('../../docs/use/tokens.md', import.meta.url), 'utf8');
-  const script = /```lua\n(.*?)```/s.exec(page)?.[1] ?? '';
-  const token = await tokenAfter('HINCRBY k A 1');
-  expect(await client.send('EVAL', script, '1', 'k', 'A')).toBe(token);
-  expect(await client.send('EVAL', script, '1', 'k', 'B')).toBe(null);
 });
 
 describe('--max-ttl', () => {

@@ -66,11 +66,9 @@ export const shedLock = javaProgram(
 );
 
 export function redisson(classpath = classpathFile): Program {
-  const script = JSON.stringify(exampleWith('use/tokens.md', "'HEXISTS'"));
   const acquisition = `
-    var script = ${script};
     lock.lock();
-    ${exampleWith('use/tokens.md', 'client.getScript(')}`;
+    ${exampleWith('use/tokens.md', 'getCommandExecutor(')}`;
   return redissonProgram('getLock', acquisition, classpath);
 }
 
@@ -106,7 +104,13 @@ function redissonProgram(getter: string, acquisition: string, classpath?: string
         lock.unlock();
       }
     }`;
-  const imports = ['org.redisson.api.*', 'org.redisson.client.codec.StringCodec'];
+  const imports = [
+    'org.redisson.Redisson',
+    'org.redisson.api.*',
+    'org.redisson.client.codec.StringCodec',
+    'org.redisson.client.protocol.RedisCommand',
+    'org.redisson.client.protocol.decoder.ObjectListReplayDecoder',
+  ];
   return javaProgram(imports, members, classpath);
 }
 

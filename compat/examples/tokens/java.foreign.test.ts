@@ -30,7 +30,7 @@ if (buildJavaDriver()) {
     { version: 4, program: redisson() },
     { version: 3, program: redisson(redisson3ClasspathFile) },
   ])("the token of Redisson $version's RLock", ({ program }) => {
-    const mistakes = { 'a plain KGET': altered(program, /if redis\.call.*? end/, '') };
+    const mistakes = { 'a plain KGET': altered(program, ', "OWNER", owner', '') };
     describeTokens({ program, key: 'report', method: 'owner', mistakes });
   });
 
@@ -43,7 +43,8 @@ function describeRedissonTraps(): void {
   const stage = useStage('report');
 
   test('negative control: without StringCodec, a holder gets no token', async () => {
-    const worker = stage.connect(altered(redisson(), 'StringCodec.INSTANCE', ''), 'server');
+    const program = altered(redisson(), 'StringCodec.INSTANCE', 'client.getConfig().getCodec()');
+    const worker = stage.connect(program, 'server');
     worker.start();
     expect(await worker.nextLine()).toMatch(/^failed .*the lock is lost/);
   });

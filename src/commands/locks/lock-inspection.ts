@@ -42,7 +42,7 @@ import type { KeyContext, WaitingCommand } from '../context.ts';
 import { remainingMs, timeReply } from '../keys/expiry.ts';
 import { INVALID_CURSOR, parseCursor, scanLeases } from '../keys/keys.ts';
 import { kclients } from './kclients.ts';
-import { findListHold, parseDatabases } from './list-token.ts';
+import { findListHold, type List, parseDatabases } from './list-token.ts';
 import {
   type DetailsContext,
   type LockOrder,
@@ -96,13 +96,11 @@ export const kget: Command = {
     if (args.length !== 2 && args.length !== 4 && !isAlone) return wrongArity('kget');
     if (condition !== 'OWNER' && !isAlone) return SYNTAX_ERROR;
     if (condition === 'DETAILS' && !hasDetails(context)) return NOT_IN_SCRIPTS;
+    if (owner !== undefined) return describeOwner(context, { key, owner, databases: [context.db] });
     const lease = context.keyspace.read(context.db, key);
     if (lease === undefined) return NULL;
     if (condition === 'ACQUIRED' && lease.type !== 'holders' && !isAcquired(lease)) return NULL;
-    if (condition === 'DETAILS') return map(fieldsOf(context, lease, holdersOf(lease), true));
-    if (owner === undefined) return map(fieldsOf(context, lease, holdersOf(lease)));
-    const hold = findHold(lease, owner);
-    return hold === undefined ? NULL : map(fieldsOf(context, lease, [{ ...hold, owner }]));
+    return map(fieldsOf(context, lease, holdersOf(lease), condition === 'DETAILS'));
   },
 };
 
@@ -111,7 +109,11 @@ function describeList(context: KeyContext, args: readonly ByteString[]): Reply {
   if (asciiUpper(option) !== 'OWNER') return SYNTAX_ERROR;
   const databases = parseDatabases(context, args.slice(5));
   if ('kind' in databases) return databases;
-  const copy = findListHold(context, { key, owner, databases });
+  return describeOwner(context, { key, owner, databases });
+}
+
+function describeOwner(context: KeyContext, list: List): Reply {
+  const copy = findListHold(context, list);
   return copy === undefined ? NULL : map(fieldsOf(context, copy.lease, [copy.hold]));
 }
 

@@ -22,6 +22,23 @@ function start() {
   return { cluster, run, runIn, take, read };
 }
 
+describe('KGET with OWNER alone', () => {
+  test.each(['ZADD k 1 a', 'SADD k a', 'HSET k a b'])('finds the owner of %s', (line) => {
+    const { run, take } = start();
+    const token = take(0, line);
+    run('PEXPIRE k 60000');
+    expect(run('KGET k OWNER a')).toMatchObject({ owner: 'a', token, 'ttl-ms': 60_000 });
+    expect(run('KGET k OWNER b')).toBeNull();
+  });
+
+  test('finds no owner in a list, or in another database', () => {
+    const { run, runIn, take } = start();
+    take(1, 'HSET k a 1');
+    runIn(0, 'RPUSH k a');
+    expect(run('KGET k OWNER a')).toBeNull();
+  });
+});
+
 describe('KGET with DATABASES', () => {
   test.each(['SET k a NX', 'ZADD k 1 a', 'SADD k a', 'HSET k a 1', 'KLOCK k a 60000 LIMIT 2'])(
     'returns the token of the copy that completes the majority of %s',
