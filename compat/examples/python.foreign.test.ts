@@ -1,7 +1,10 @@
+import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { describe, expect, onTestFinished, test } from 'vitest';
 import { askOnce } from '../../test/harness/connection.ts';
 import { findFreePort } from '../../test/harness/free-port.ts';
+import { fencepostCommand } from '../../test/harness/product.ts';
 import { RunningProcess } from '../../test/harness/running-process.ts';
 import { withServer } from '../harness/target.ts';
 import { pathOf, preparePython } from './forms.ts';
@@ -72,6 +75,18 @@ describe.skipIf(python === '')('the Python files', () => {
       expect(await askOnce({ port }, ['KEYS', '*'], 30_000)).toEqual(['taken']);
       expect(web.output).not.toContain('Traceback');
     });
+  });
+
+  test("pass the test on the examples' page, whose fixture starts a server", async () => {
+    const page = readFileSync(pathOf('../../examples/README.md'), 'utf8');
+    const blocks = [...page.matchAll(/```python\n(.*?)```/gs)].map(([, block = '']) => block);
+    const cwd = mkdtempSync(join(tmpdir(), 'fencepost-pytest-'));
+    onTestFinished(() => rmSync(cwd, { recursive: true }));
+    writeFileSync(join(cwd, 'test_page.py'), blocks.find((each) => each.includes('pytest')) ?? '');
+    const launcher = `#!/bin/sh\nexec '${process.execPath}' '${fencepostCommand}' "$@"\n`;
+    writeFileSync(join(cwd, 'fencepost'), launcher, { mode: 0o755 });
+    const variables = { ...env, PATH: `${cwd}:${process.env.PATH}` };
+    expect(await run([python, '-m', 'pytest', '-Werror'], cwd, variables)).toContain('1 passed');
   });
 });
 
