@@ -406,7 +406,9 @@ class _Session:
 
     def _submit(self, call: _Call) -> None:
         self._inbox.append(call)
-        self._wake()
+        with suppress(IndexError):  # The thread has taken the call already.
+            if self._inbox[0] is call:  # One byte is enough for the whole inbox.
+                self._wake()
 
     def _wake(self) -> None:
         if self._is_asleep and self.is_ours():
