@@ -13,6 +13,8 @@ const alone = [
   'compat/node-faults/*.foreign.test.ts',
   'compat/outages/outages.foreign.test.ts',
   'compat/examples/faults.foreign.test.ts',
+  // This one measures rates.
+  'compat/examples/speed.foreign.test.ts',
 ];
 
 function project(name: string, include: string[], exclude: string[], groupOrder: number) {
