@@ -54,7 +54,8 @@ describe.each(forms)('a caller in $title', (form) => {
     const holder = (await node.open()).hold(name, long);
     await holder.token;
     const script = "return redis.call('EXISTS', KEYS[1])";
-    expect(await node.ask('EVAL', script, '1', name)).toBe(1);
+    const bytes = Buffer.from(name).toString('latin1');
+    expect(await node.ask('EVAL', script, '1', bytes)).toBe(1);
     expect(await holder.end('finish')).toBe('ok');
     await node.expectClean();
   });
