@@ -46,7 +46,7 @@ function describeRedissonTraps(): void {
     const program = altered(redisson(), 'StringCodec.INSTANCE', 'client.getConfig().getCodec()');
     const worker = stage.connect(program, 'server');
     worker.start();
-    expect(await worker.nextLine()).toMatch(/^failed .*the lock is lost/);
+    expect(await worker.nextLine()).toMatch(/^failed .*KryoException/);
   });
 
   /** Returns by how much an expired holder's token is smaller than its successor's. */
