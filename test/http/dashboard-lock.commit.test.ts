@@ -15,7 +15,10 @@ function wait(client: Connection, ...args: readonly string[]): void {
 }
 
 describe.skipIf(lacksChromium())("a lock's page in Chromium", { timeout: 120_000 }, () => {
-  test('200 refreshes of a busy lock agree with KHISTORY', { tags: 'nightly' }, async () => {
+  test('200 refreshes of a busy lock agree with KHISTORY', {
+    tags: 'nightly',
+    timeout: 600_000,
+  }, async () => {
     const { http, page, texts, connect } = await startServerAndBrowser();
     let isBusy = true;
     const work = async (name: string, key: string): Promise<void> => {

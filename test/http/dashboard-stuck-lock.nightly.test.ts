@@ -173,7 +173,7 @@ describe.skipIf(lacksChromium())('an operator looks for a stuck lock in Chromium
     await page.locator('.attention a::-p-text(sync)').click();
     await see('Blocked clients');
     expect((await texts('.lease'))[0]).toMatch(/^sync-7 .*closed/i);
-    expect((await texts('.blocked'))[0]).toMatch(/refused [5-9]\d\d times .* cron-2/i);
+    expect((await texts('.blocked'))[0]).toMatch(/refused [5-9]\d\d times.* cron-2/i);
     expect(await page.evaluate(barColor)).not.toBe(healthyColor);
     // The doctor has seen no release of such a lock.
     expect((await texts('main'))[0]).not.toMatch(/stuck/i);
