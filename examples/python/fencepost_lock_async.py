@@ -553,6 +553,8 @@ def _parse(line: bytes) -> int | Exception | None:
 
 
 def _to_redis_error(error: Exception) -> Exception:
+    if isinstance(error, redis.ConnectionError) and isinstance(error.__context__, ssl.SSLError):
+        error = error.__context__  # redis-py 5.0 reports only its number.
     if not isinstance(error, OSError):
         return error
     wrapped = redis.ConnectionError(str(error))
