@@ -37,7 +37,7 @@ var (
 
 const (
 	silenceLimit   = 5 * time.Second  // A node without a leader replies within four seconds.
-	releaseLimit   = 10 * time.Second // for the retries of a release
+	releaseLimit   = 10 * time.Second // A caller waits this long for its release.
 	dialLimit      = 30 * time.Second // go-redis' defaults need 20 s to leave a frozen Sentinel.
 	reconnectPause = 100 * time.Millisecond
 	unansweredMax  = 500 // Further acquisitions are held back, so that they delay no holder.
@@ -158,12 +158,13 @@ func (c *call) acquire(ctx context.Context, closed chan struct{}, end time.Time)
 }
 
 // release also ends a wait, and frees a lease whose token is still in flight. It never withdraws
-// its request, because a wait that stayed in the queue would get the lock later.
+// its request, because a wait that stayed in the queue would get the lock later. Leaving a frozen
+// node can take longer than the caller waits, so the retries continue until the lease has expired.
 func (c *call) release() result {
 	if !c.needsRelease {
 		return result{}
 	}
-	r := c.send("KUNLOCK", now().Add(releaseLimit), time.Time{})
+	r := c.send("KUNLOCK", now().Add(max(c.ttl, releaseLimit)), time.Time{})
 	select {
 	case <-r.done:
 		return r.result

@@ -309,7 +309,9 @@ public final class Locks implements AutoCloseable {
      * is never withdrawn, because a wait that stayed in the queue would get the lock later.
      */
     private Request release() {
-      var release = new Request(Clock.nowMs() + RELEASE_MS, 0, "KUNLOCK", name, owner);
+      // Leaving a frozen node can take longer than the caller waits, so the retries continue.
+      long deadlineMs = Clock.nowMs() + Math.max(ttlMs, RELEASE_MS);
+      var release = new Request(deadlineMs, 0, "KUNLOCK", name, owner);
       if (needsRelease) {
         locked(() -> link.enqueue(release));
         var answered = new CountDownLatch(1);
