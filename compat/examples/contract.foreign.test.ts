@@ -79,6 +79,8 @@ describe.each(forms)('a waiter in $title', (form) => {
   test('reports a taken lock if its process was frozen beyond the end of its wait', async () => {
     const node = await Node.start(form);
     const driver = await node.open();
+    // On a busy machine, Java's first connection can take longer than the wait.
+    await driver.hold('app:other', long).token;
     await node.take('app:job');
     const caller = driver.hold('app:job', { ...long, waitMs: 3_000 });
     await node.untilWaiting(1);
