@@ -2,7 +2,7 @@ import { splitAddress as splitHost } from '../../base/address.ts';
 import { asciiUpper, type ByteString } from '../../base/byte-string.ts';
 import type { LeaseEnd } from '../../base/lease-ends.ts';
 import { holderOf } from '../../keyspace/grant.ts';
-import { type Holder, leaseOfHold, NEVER, splitAddress, tokenOf } from '../../keyspace/lease.ts';
+import { type Holder, splitAddress } from '../../keyspace/lease.ts';
 import type { Cause, LockEvent } from '../../keyspace/lock-history.ts';
 import { array, bulk, bulkOrNull, integer, map, ONE, type Reply } from '../../resp/reply.ts';
 import { SYNTAX_ERROR } from '../arguments.ts';
@@ -45,17 +45,13 @@ function describeMoment(context: DetailsContext, key: ByteString): Reply {
   };
   // Expires a lease that is due, before its events are read.
   keyspace.peek(db, key);
-  // Findings belong to the key, so a lease without a holder finds those of a free lock.
-  const never = { expiresAtMs: NEVER, serverExpiresAtMs: NEVER };
-  const free = leaseOfHold({ db, key }, '', { token: tokenOf(0), grant: '', ...never });
-  const { findings = array([]) } = hooks.activity.lockDetailsOf(context, free);
   const lock = partOf('lock', kget, 'DETAILS');
   return map({
     events: describeEvents(context, key, true),
     ...lock,
     ...partOf('waiters', kwaiters),
     // Like KGET, a finding shows the clients of the key.
-    ...('lock' in lock && { findings }),
+    ...('lock' in lock && { findings: hooks.activity.findingsOf(context, { db, key }) }),
   });
 }
 

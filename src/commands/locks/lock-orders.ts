@@ -2,7 +2,7 @@ import type { ByteString } from '../../base/byte-string.ts';
 import { stepsPerKey } from '../../base/meter.ts';
 import type { Hold } from '../../keyspace/hold.ts';
 import { heldSinceMs } from '../../keyspace/holders.ts';
-import type { Lease } from '../../keyspace/lease.ts';
+import type { Lease, Place } from '../../keyspace/lease.ts';
 import type { Reply } from '../../resp/reply.ts';
 import type { CommandHooks, KeyContext } from '../context.ts';
 
@@ -13,6 +13,8 @@ export interface LockActivity {
     keysOf(db: number): PlacedKeys;
   };
   lockDetailsOf(context: KeyContext, lease: Lease): Fields;
+  /** Findings belong to the key, so a free lock has them too. */
+  findingsOf(context: KeyContext, place: Place): Reply;
   holdDetailsOf(context: KeyContext, lease: Lease, hold: Hold): Fields;
   findBlockedMs(context: KeyContext, lease: Lease): number | undefined;
 }

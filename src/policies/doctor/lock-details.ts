@@ -7,7 +7,7 @@ import { grantedAtMs, isForSession, lastingIdOf } from '../../keyspace/grant.ts'
 import type { Hold } from '../../keyspace/hold.ts';
 import { heldSinceMs } from '../../keyspace/holders.ts';
 import { kindOf } from '../../keyspace/key-kind.ts';
-import type { Lease } from '../../keyspace/lease.ts';
+import type { Lease, Place } from '../../keyspace/lease.ts';
 import { array, bulk, bulkOrNull, integer, map, NULL, type Reply } from '../../resp/reply.ts';
 import { isHeldByList } from '../redlock/vote-record.ts';
 import { type Extension, isStillWanted } from './activity.ts';
@@ -36,14 +36,12 @@ export class LockDetails implements LockActivity {
    */
   lockDetailsOf(context: KeyContext, lease: Lease): Fields {
     const doctor = this.#doctor;
-    const { keyspace } = context;
-    const { nowMs } = keyspace;
+    const { nowMs } = context.keyspace;
     const refusals = doctor.refusals.find(lease);
     const isRecorded = lease.key.length <= limits.lockBytesMax;
     const knownSinceMs = isRecorded ? (refusals ?? doctor.refusals).knownSinceMs : nowMs;
     const blockedMs = this.findBlockedMs(context, lease);
     const clients = [...(refusals?.clients ?? [])].sort((one, other) => other.count - one.count);
-    const findings = [...doctor.stuck.about(lease, keyspace), ...doctor.groups.about(lease)];
     const holdCount = holdCountOf(context, lease);
     return {
       refusals: integer(refusals?.count ?? 0),
@@ -60,9 +58,14 @@ export class LockDetails implements LockActivity {
           }),
         ),
       ),
-      findings: array(findings.map(describeGroup)),
+      findings: this.findingsOf(context, lease),
       ...(holdCount > 0 && { 'hold-count': integer(holdCount) }),
     };
+  }
+
+  findingsOf({ keyspace }: KeyContext, place: Place): Reply {
+    const { stuck, groups } = this.#doctor;
+    return array([...stuck.about(place, keyspace), ...groups.about(place)].map(describeGroup));
   }
 
   /** Returns when a holder has last extended its lease. */

@@ -95,8 +95,8 @@ export class StuckLocks {
   }
 
   /** Returns the finding about one lock, if it is stuck. */
-  about(lease: Lease, keyspace: Keyspace): readonly Group[] {
-    const entry = this.#entries.get(idOf(lease));
+  about(lock: Pick<Lease, 'db' | 'key'>, keyspace: Keyspace): readonly Group[] {
+    const entry = this.#entries.get(idOf(lock));
     const isStuck = entry !== undefined && this.#isReported(entry) && isCurrent(entry, keyspace);
     return isStuck ? [this.#groupOf(entry, keyspace.nowMs)] : [];
   }
