@@ -1,5 +1,6 @@
 import { formatDuration } from '../base/duration-text.ts';
-import { displayText } from '../base/lossless-text.ts';
+import { limits } from '../base/limits.ts';
+import { displayText, encodeText } from '../base/lossless-text.ts';
 import { isMinimumHold } from '../base/minimum-hold.ts';
 import type { HolderInfo, LockInfo } from '../client/lock-info.ts';
 import { isInTransit } from '../client/owners.ts';
@@ -87,13 +88,21 @@ export function extensionTextOf({
   return `It hasn't extended the lease in the last ${time}. Earlier extensions are unknown.`;
 }
 
-export function blockedTextOf(lock: Pick<LockInfo, 'waiters'> & LockFacts): string {
+type BlockedLock = Pick<LockInfo, 'name' | 'waiters'> & LockFacts;
+
+export function blockedTextOf(lock: BlockedLock): string {
   const { waiters } = lock;
   const queue = waiters === 1 ? '1 client waits' : `${waiters} clients wait`;
   return waiters === 0 ? refusalsText(lock) : `${queue} in the queue. ${refusalsText(lock)}`;
 }
 
-function refusalsText({ refusals, refusalsKnownMs, refusedClients }: LockFacts): string {
+function refusalsText({ name, refusals, refusalsKnownMs, refusedClients }: BlockedLock): string {
+  if (encodeText(name).length > limits.lockBytesMax) {
+    return "The server doesn't track the refusals of a lock with such a long name.";
+  }
+  if (refusals === 0 && refusalsKnownMs === 0) {
+    return 'It is unknown whether clients have been refused.';
+  }
   const isWhole = refusalsKnownMs === null;
   const period = isWhole ? 'during this lease' : `in the last ${formatDuration(refusalsKnownMs)}`;
   const gap = isWhole ? '' : ' Earlier refusals are unknown, for example after a failover.';
