@@ -178,7 +178,7 @@ export class LockPage extends Component {
    *
    * @param {Data} data
    */
-  #blocked({ lock, waiters, denied, isTracked }) {
+  #blocked({ lock, waiters, denied }) {
     const { showsAllWaiters } = this.state;
     const hasReaders = [lock, ...waiters].some((each) => each?.mode === 'shared');
     const waiting = waiters.slice(0, showsAllWaiters ? undefined : shortLength).map(
@@ -194,7 +194,7 @@ export class LockPage extends Component {
     return html`
       <section class="blocked">
         <h2>Blocked clients</h2>
-        ${lock && html`<p>${blockedText(lock, isTracked)}</p>`}
+        ${lock && html`<p>${escapeInvisible(lock.blockedText)}</p>`}
         ${denied.includes('KWAITERS') && deniedNote('the queue', 'KWAITERS')}
         ${waiting.length > 0 && html`<ol class="waiters">${waiting}</ol>`}
         ${isCut && html`<p class="quiet">The server lists only the first ${waiters.length}.</p>`}
@@ -308,19 +308,6 @@ function findTokenAdvice({ mode, holders }) {
       : 'Each grant gets a larger token.';
   const use = 'A database that rejects smaller ones is safe from owners that have lost the lock';
   return `${rule} ${use} without noticing.`;
-}
-
-/**
- * @param {LockDetails} lock
- * @param {boolean} isTracked
- */
-function blockedText({ blockedText, waiters, refusals, refusalsKnownMs }, isTracked) {
-  if (!isTracked && refusalsKnownMs === 0) {
-    const queue = waiters > 0 ? `The queue has ${plural(waiters, 'client')}. ` : '';
-    return `${queue}The server doesn’t track the refusals of a lock with such a long name.`;
-  }
-  const overlap = waiters > 0 && refusals > 0 ? ' Joining the queue counts as one refusal.' : '';
-  return escapeInvisible(blockedText) + overlap;
 }
 
 /**

@@ -106,7 +106,8 @@ export function Connection({ holder, text = holder.connection }) {
 export function troubleOf(lock) {
   if (isStuck(lock)) return 'stuck';
   if (lock.holders.every(isKept)) return '';
-  return lock.refusals || lock.holders.some(isClosed) ? 'troubled' : '';
+  const hasBlocked = lock.refusals > 0 || lock.blockedMs !== null;
+  return hasBlocked || lock.holders.some(isClosed) ? 'troubled' : '';
 }
 
 /**

@@ -111,6 +111,7 @@ export class Waiting {
       );
       partition.withhold(request);
     }
+    if (request !== undefined) reportFailure(context, request);
     // With keys, the client has disconnected or cancelled the wait; see `AsyncWaits.cancelFor`.
     const isTimeout = request !== undefined && keys.length === 0;
     if (isTimeout) context.pollers.noteTimeout(request);
@@ -289,6 +290,16 @@ export class Waiting {
 function admitDue({ queue, keyspace, policies }: PartitionContext): void {
   const isRecovering = policies.recovery.findBeginMs(keyspace) !== undefined;
   queue.admitDue(isRecovering ? keyspace.nowMs : Number.POSITIVE_INFINITY);
+}
+
+/** A wait for data wants no lock, and the standby of an election expects its lock to be taken. */
+function reportFailure({ keyspace, policies }: PartitionContext, request: WaitingRequest): void {
+  const { command, work, ticket } = request;
+  if (command.wait?.ownerOf === undefined || isStandby(request)) return;
+  for (const key of keysOfWait(request)) {
+    const lease = keyspace.findStored(work.db, key);
+    if (lease !== undefined) policies.waitFailed(lease, work.caller, ticket.sinceMs);
+  }
 }
 
 function isStandby({ command, work }: WaitingRequest): boolean {

@@ -6,7 +6,7 @@ import type { CommandHooks, KeyContext, ServerPort } from '../commands/context.t
 import { commandsWith } from '../commands/table.ts';
 import { type AppliedEffect, isNote } from '../keyspace/effect.ts';
 import type { Keyspace } from '../keyspace/keyspace.ts';
-import type { Lease } from '../keyspace/lease.ts';
+import type { Holder, Lease } from '../keyspace/lease.ts';
 import type { ErrorReply, Reply } from '../resp/reply.ts';
 import type { PolicyContext } from './context.ts';
 import { Doctor, type DoctorHost } from './doctor/doctor.ts';
@@ -35,6 +35,7 @@ import { renewRecord } from './redlock/vote-record.ts';
  *                                        recovery: refuses a lock that an old holder may still have
  *   observe                              redlock, then doctor: report faults, and change no lease
  *   counted                              late: records the writes
+ *   waitFailed                           doctor: counts the wait as a refusal
  *   pollersPassed                        doctor: reports pollers that a lock's queue starves
  *   applied           every replica      late, then doctor: follow the log
  *
@@ -158,6 +159,11 @@ export class Policies implements CommandHooks {
   /** Called once the run of a request is final. */
   counted(context: PolicyContext, request: FinishedRequest, firstEffect: number): void {
     if (this.#writes !== undefined) noteRun(this.#writes, context, request, firstEffect);
+  }
+
+  /** Called when a client has stopped waiting for a lock that still has this lease. */
+  waitFailed(lease: Lease, caller: Holder, sinceMs: number): void {
+    this.doctor.waitFailed(this.#keyspace, lease, caller, sinceMs);
   }
 
   /** Called when a waiter has got a lock that clients have polled for in vain. */

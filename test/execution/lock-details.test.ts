@@ -53,6 +53,46 @@ test.each([
   expect(details('a')).toMatchObject({ refusals: 0, 'refused-clients': [] });
 });
 
+test.each([
+  ['KLOCK', 'KLOCK a OWNER 60000'],
+  ['a semaphore', 'KLOCK a OWNER 60000 LIMIT 1'],
+  ['KMLOCK', 'KMLOCK 1 a OWNER 60000'],
+])('a wait of %s counts as a refusal only when it has failed', (_name, line) => {
+  const { cluster, ask, open, ann, bob, details, sorted } = setUp();
+  ask(ann, line.replace('OWNER', 'first'));
+  ask(bob, `${line.replace('OWNER', 'second')} WAIT 2000`);
+  ask(open('patient'), `${line.replace('OWNER', 'third')} WAIT 60000`);
+  cluster.run(1_000);
+  const queued = { waiters: 2, refusals: 0, 'refused-clients': [], 'blocked-ms': 1_000 };
+  expect(details('a')).toMatchObject(queued);
+  expect([sorted('SORT blocked'), sorted('SORT refusals')]).toEqual([['a'], []]);
+  cluster.run(2_000);
+  expect(details('a')).toMatchObject({
+    waiters: 1,
+    refusals: 1,
+    'refused-clients': [{ 'client-name': 'bob', count: 1 }],
+    'blocked-ms': 3_000,
+  });
+});
+
+test('a wait that has got a permit is no refusal', () => {
+  const { ask, ann, bob, details } = setUp();
+  for (const owner of ['one', 'two']) ask(ann, `KLOCK a ${owner} 60000 LIMIT 2`);
+  ask(bob, 'KLOCK a three 60000 LIMIT 2 WAIT 60000');
+  ask(ann, 'KUNLOCK a two');
+  expect(details('a')).toMatchObject({ waiters: 0, refusals: 0, 'blocked-ms': null });
+});
+
+test('a client that repeats short waits is blocked since the first one began', () => {
+  const { cluster, ask, ann, bob, details } = setUp();
+  ask(ann, 'KLOCK a one 60000');
+  for (let turn = 0; turn < 3; turn += 1) {
+    ask(bob, 'KLOCK a two 60000 WAIT 2000');
+    cluster.run(3_000);
+  }
+  expect(details('a')).toMatchObject({ refusals: 3, 'blocked-ms': 9_000 });
+});
+
 test('a starved writer keeps its refusals while the readers come and go', () => {
   const { cluster, ask, ann, bob, details } = setUp();
   ask(ann, 'KLOCK a one 60000 SHARED');
@@ -185,7 +225,7 @@ test('KLOCKS sorts by age, refusals, waiters and the time for which clients are 
   for (const owner of ['x', 'y']) ask(open(owner), `KLOCK queue ${owner} 60000 WAIT 60000`);
   expect(sorted('SORT age')).toEqual(['old', 'early', 'often', 'queue']);
   expect(sorted('SORT age MATCH o* LIMIT 1')).toEqual(['old']);
-  expect(sorted('SORT refusals')).toEqual(['often', 'queue', 'early']);
+  expect(sorted('SORT refusals')).toEqual(['often', 'early']);
   expect(sorted('SORT blocked')).toEqual(['early', 'often', 'queue']);
   expect(sorted('SORT waiters')).toEqual(['queue']);
   for (const options of [
@@ -225,6 +265,7 @@ test.each(['blocked', 'refusals', 'waiters'])('SORT %s has pages, and misses no 
   const keys = [...'abcdefg'];
   for (const key of keys) {
     ask(ann, `KLOCK ${key} one 60000`);
+    ask(ann, `KLOCK ${key} three 60000`);
     ask(open(key), `KLOCK ${key} two 60000 WAIT 60000`);
   }
   for (const count of ['', 'COUNT 100 ']) {
@@ -251,6 +292,7 @@ test("the locks of other users don't displace a user's own lock", () => {
   const { cluster, ask, open, ann, operator, sorted } = setUp();
   for (const key of ['a', 'b', 'own']) {
     ask(ann, `KLOCK ${key} one 60000`);
+    ask(ann, `KLOCK ${key} three 60000`);
     ask(open(key), `KLOCK ${key} two 60000 WAIT 60000`);
   }
   ask(ann, 'ACL SETUSER app on >pw ~own +@all');

@@ -118,8 +118,7 @@ describe('a client that polls for a lock with a queue', () => {
     const operator = cluster.node(2).open();
     const [lock, report] = ['KGET a DETAILS', 'KDOCTOR'].map((line) => operator.say(line));
     cluster.settle();
-    // One of the refusals is the wait of the previous holder.
-    expect(lock && plainReply(lock)).toMatchObject({ refusals: 6 });
+    expect(lock && plainReply(lock)).toMatchObject({ refusals: 5 });
     expect(report && plainReply(report)).toMatchObject({
       findings: [{ kind: 'starving-poller', key: 'a', count: 1 }],
     });

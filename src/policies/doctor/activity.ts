@@ -18,7 +18,8 @@ import { type Client, clientOf, isSameClient } from './client.ts';
 /** The refusals of one lease, and of earlier ones if the queue has passed their clients over. */
 export interface Refusals {
   count: number;
-  readonly firstMs: number;
+  /** The start of the first attempt. */
+  firstMs: number;
   lastMs: number;
   /** The longest time between two consecutive refusals. */
   longestPauseMs: number;
@@ -63,9 +64,11 @@ export class RefusalTable {
     this.knownSinceMs = nowMs;
   }
 
-  add(keyspace: Keyspace, lease: Lease, client: Client, isWait = false): void {
+  /** @param waitedSinceMs the start of the wait, if it is a wait that has failed */
+  add(keyspace: Keyspace, lease: Lease, client: Client, waitedSinceMs?: number): void {
     const { db, key } = lease;
     const { nowMs } = keyspace;
+    const isWait = waitedSinceMs !== undefined;
     if (key.length > limits.lockBytesMax) return;
     let entry = this.find(lease);
     if (entry === undefined) {
@@ -80,6 +83,7 @@ export class RefusalTable {
       this.#entries.set(id, entry);
     }
     entry.count += 1;
+    entry.firstMs = Math.min(entry.firstMs, waitedSinceMs ?? nowMs);
     entry.longestPauseMs = Math.max(entry.longestPauseMs, nowMs - entry.lastMs);
     entry.lastMs = nowMs;
     entry.lastToken = keyspace.lastToken;

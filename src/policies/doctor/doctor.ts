@@ -7,6 +7,7 @@ import { grantedAtMs, isAcquired, packedGrantOf } from '../../keyspace/grant.ts'
 import { findHold } from '../../keyspace/holders.ts';
 import type { Keyspace } from '../../keyspace/keyspace.ts';
 import {
+  type Holder,
   type Lease,
   leaseOf,
   leaseOfHold,
@@ -157,6 +158,15 @@ export class Doctor implements LockWatcher, DoctorState {
   ): void {
     if (work.caller.peerAddress === '') return;
     new Examination(this, keyspace, work, earliestMs, runner).run(redlock);
+  }
+
+  /** Counts a wait that has ended without its lock as a refusal. */
+  waitFailed(keyspace: Keyspace, lease: Lease, caller: Holder, sinceMs: number): void {
+    try {
+      if (caller.peerAddress !== '') this.refusals.add(keyspace, lease, senderOf(caller), sinceMs);
+    } catch (thrown) {
+      this.#survive(thrown);
+    }
   }
 
   pollersPassed(keyspace: Keyspace, lease: Lease, starvation: Starvation): void {

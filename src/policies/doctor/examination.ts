@@ -391,9 +391,9 @@ export class Examination {
   }
 
   /** The standby of an election expects to find its lock taken, so it isn't blocked. */
-  #countRefusal(lease: Lease, isWait = false): void {
+  #countRefusal(lease: Lease): void {
     if (isCandidate(this.#calls[0]?.args[2])) return;
-    this.state.refusals.add(this.keyspace, lease, this.sender, isWait);
+    this.state.refusals.add(this.keyspace, lease, this.sender);
   }
 
   /** A database that a leftover copy occupies shows only in the refusals of its list. */
@@ -436,7 +436,7 @@ export class Examination {
     if (isOwn) recent.mark(lease, 'unaware');
   }
 
-  /** Counts a script or a wait that has changed nothing as a refusal. Their replies differ. */
+  /** Notes a script or a wait that has changed nothing as an attempt. Their replies differ. */
   #examineAttempt(call: Call): void {
     if (this.#hasMetLease) return;
     for (const lease of this.#findLocksOf(call)) {
@@ -446,7 +446,8 @@ export class Examination {
       if (this.state.copies.mayExist(lease)) this.#learnList(lease);
       // A script that reads a cached value or a job's hash, as BullMQ's do, was refused nothing.
       const isLock = isAcquired(lease) || lease.type === 'holders' || lease.type === 'zset';
-      if (isLock) this.#countRefusal(lease, this.#purposeOf(call) === 'lock');
+      // A wait may still succeed; see `Doctor.waitFailed`.
+      if (isLock && this.#purposeOf(call) === 'script') this.#countRefusal(lease);
     }
   }
 
