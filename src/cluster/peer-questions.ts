@@ -35,7 +35,7 @@ export interface Inquiry extends Pick<PeerQuestion, 'topic' | 'args'> {
   readonly waitMsMax: number;
   /** Returns whether to stop waiting, although only nodes that can't answer are missing. */
   readonly isEnough: (answers: Answers) => boolean;
-  /** @param isComplete false if the time has run out */
+  /** @param isComplete false if the time has run out, or only overdue nodes are missing */
   readonly done: (answers: Answers, isComplete: boolean) => void;
 }
 
@@ -73,6 +73,11 @@ export class PeerQuestions {
   readonly #cluster: Peers;
   readonly #open = new Map<number, OpenQuestion>();
   #openBytes = 0;
+  /**
+   * The nodes that have missed a deadline, and have been down since. A machine may stay off for
+   * days, and each wait for it would also delay the later commands of the client's connection.
+   */
+  readonly #overdueIds = new Set<number>();
   /** Starts at a random number, because an answer may be meant for an earlier process. */
   #lastQuestionId = randomInt(2 ** 40);
 
@@ -113,6 +118,10 @@ export class PeerQuestions {
 
   /** Repeats questions, which a broken link may lose, and gives up on nodes that are down. */
   tick(): void {
+    const { health } = this.#cluster;
+    for (const id of this.#overdueIds) {
+      if (health.stateOf(id) !== 'down') this.#overdueIds.delete(id);
+    }
     for (const open of this.#open.values()) this.#advance(open);
   }
 
@@ -124,7 +133,10 @@ export class PeerQuestions {
     const answers = { byNode, silentIds };
     const areAllDown = silentIds.every((id) => health.stateOf(id) === 'down');
     const isComplete = areAllDown && inquiry.isEnough(answers);
-    if (isComplete || monotonicMs() >= open.deadlineMs) {
+    const isOver = monotonicMs() >= open.deadlineMs;
+    if (isOver) for (const id of silentIds) this.#overdueIds.add(id);
+    const isHopeless = areAllDown && silentIds.every((id) => this.#overdueIds.has(id));
+    if (isComplete || isOver || isHopeless) {
       this.#open.delete(questionId);
       this.#openBytes -= open.bytes;
       return inquiry.done(answers, isComplete);

@@ -87,6 +87,23 @@ test.each([
   expect(replies).toMatchObject(expected);
 });
 
+test('after a timeout, counts fail without a wait until the node has been back', () => {
+  const { state, pass, count } = threeNodes();
+  const countWithin = (ms: number) => {
+    const replies = count('a');
+    pass(0);
+    pass(ms);
+    return replies;
+  };
+  state.down.add(3);
+  expect(countWithin(limits.leaderWaitMs)).toMatchObject(failure);
+  expect(countWithin(0)).toMatchObject(failure);
+  state.down.clear();
+  expect(countWithin(0)).toEqual(countOf(1_110));
+  state.down.add(3);
+  expect(countWithin(0)).toEqual([]);
+});
+
 test('the subscribers of a node that seems to have stopped do not count, and it is told so', () => {
   const { state, pass, count, leftOut, stopped } = threeNodes();
   state.down.add(3);
