@@ -15,6 +15,7 @@ import { measureCpuCost } from './cpu-cost.ts';
 import { measureDistance } from './distance.ts';
 import { measureDoctorMemory } from './doctor-memory.ts';
 import { measureLateHolders } from './late-holders.ts';
+import { lightLoadLines, measureLightLoad } from './light-load.ts';
 import { LoadClient } from './load-client.ts';
 import { type BenchOptions, parseOptions, usage } from './options.ts';
 import {
@@ -76,6 +77,7 @@ async function run(options: BenchOptions): Promise<boolean> {
   try {
     if (options.parts === 'docs') return await runDocsPart(options, machine, folder);
     if (options.parts === 'zookeeper') return await runZooKeeperPart(options, folder, save);
+    if (options.parts === 'light') return await runLightPart(options, folder, save);
     if (options.parts === 'client') return await runClientPart(options, folder, save);
     if (options.parts === 'targets') {
       const context = { folder, hasRedis, print };
@@ -131,6 +133,7 @@ async function runDocsPart(
     client: () => runClientPart(options, folder, save),
     targets: () => measureTargets(options, { ...context, save: (targets) => save({ targets }) }),
     zookeeper: () => runZooKeeperPart(options, folder, save),
+    light: () => runLightPart(options, folder, save),
     failover: async () => {
       await save({ failover: await runFailoverPart(options, context) });
       return true;
@@ -158,14 +161,25 @@ async function runZooKeeperPart(
   folder: string,
   save: Save,
 ): Promise<boolean> {
-  const problem = findZooKeeperProblem();
-  if (problem !== undefined) {
-    progress(`fencepost bench: --zookeeper needs ZooKeeper and Java: ${problem}`);
-    return false;
-  }
+  if (lacksZooKeeper('--zookeeper')) return false;
   const zookeeper = await measureZooKeeper(options, { folder, progress });
   await save({ zookeeper });
   print(`\n${table(zooKeeperLines(zookeeper))}\n\n${table(busyLockLines(zookeeper))}\n`);
+  return true;
+}
+
+async function runLightPart(options: BenchOptions, folder: string, save: Save): Promise<boolean> {
+  if (lacksZooKeeper('--light')) return false;
+  const light = await measureLightLoad(options, { folder, progress });
+  await save({ light });
+  print(`\n${table(lightLoadLines(light))}\n`);
+  return true;
+}
+
+function lacksZooKeeper(flag: string): boolean {
+  const problem = findZooKeeperProblem();
+  if (problem === undefined) return false;
+  progress(`fencepost bench: ${flag} needs ZooKeeper and Java: ${problem}`);
   return true;
 }
 

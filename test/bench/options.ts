@@ -39,6 +39,7 @@ export interface BenchOptions {
     | 'doctor'
     | 'docs'
     | 'zookeeper'
+    | 'light'
     | 'client'
     | 'targets';
   /** The rows that `--targets` measures. */
@@ -65,14 +66,16 @@ export const usage = `npm run bench -- [options]
   --warmup N           operations before each row of the parts of --docs (30000)
   --leases N           leases in the recovery measurement, 0 skips it (1000000)
   --json FILE          write all results to a file
-  --docs               measure --targets, --client, --zookeeper and --failover, and rewrite
-                       their figures in docs and in the README (--seconds 2 --kills 10)
+  --docs               measure --targets, --client, --zookeeper, --light and --failover, and
+                       rewrite their figures in docs and the README (--seconds 2 --kills 10)
   --report A,B,…       rewrite the chart and the tables in docs from these JSON files
   --targets            measure only the loads in which the server is the bottleneck;
                        with --compare OLD, also for that build
   --rows A,B,…         only these rows of --targets:
                        ${rowNames.join(',').replace(/.{60,}?,/g, `$&\n${' '.repeat(23)}`)}
   --zookeeper          compare only with ZooKeeper, and with etcd if it is installed
+  --light              measure only single locks and idle CPU time on three nodes, with
+                       ZooKeeper and Redlock; with --compare OLD, also for that build
   --client             compare only FencepostClient with node-redlock and bare sockets
   --recovery           run only the recovery measurement
   --single             compare only single servers
@@ -109,6 +112,7 @@ const flags = {
   targets: { type: 'boolean', default: false },
   docs: { type: 'boolean', default: false },
   zookeeper: { type: 'boolean', default: false },
+  light: { type: 'boolean', default: false },
   client: { type: 'boolean', default: false },
   report: { type: 'string' },
   rows: { type: 'string' },
@@ -148,7 +152,8 @@ export function parseOptions(args: readonly string[]): BenchOptions {
   const fallback = fallbackOf(values);
   const kills = numberOf('kills', values.kills, fallback.kills, 0);
   const parts = values.rows === undefined ? partsOf(values) : 'targets';
-  const rounds = parts === 'targets' ? fallback.rounds : roundsOf(fallback, compare);
+  const hasMedians = parts === 'targets' || parts === 'light';
+  const rounds = hasMedians ? fallback.rounds : roundsOf(fallback, compare);
   return {
     seconds: numberOf('seconds', values.seconds, fallback.seconds, 0.1),
     connections: (values.connections ?? fallback.connections)
@@ -193,6 +198,7 @@ function partsOf(
 ): BenchOptions['parts'] {
   if (values.docs) return 'docs';
   if (values.zookeeper) return 'zookeeper';
+  if (values.light) return 'light';
   if (values.client) return 'client';
   if (values.targets) return 'targets';
   if (values.failover) return 'failover';

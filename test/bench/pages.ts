@@ -5,6 +5,7 @@ import { median } from '../harness/statistics.ts';
 import { type Bar, drawChart } from './chart.ts';
 import { type ClientResults, type ClientRow, contendedJobs } from './client.ts';
 import type { FailoverResult } from './failover.ts';
+import { type LightRow, lightLoadLines } from './light-load.ts';
 import type { BenchOptions } from './options.ts';
 import { failoverLines } from './report.ts';
 import { busyLock, type Use } from './target-pairs.ts';
@@ -39,6 +40,7 @@ export interface Saved {
   readonly targets?: TargetResults;
   readonly failover?: readonly FailoverResult[];
   readonly zookeeper?: ZooKeeperResults;
+  readonly light?: readonly LightRow[];
   readonly client?: ClientResults;
 }
 
@@ -51,8 +53,9 @@ export async function writePages(files: readonly string[]): Promise<void> {
   const all: Saved[] = [];
   for (const file of files) {
     const saved: Saved = JSON.parse(await readFile(file, 'utf8'));
-    if ((saved.targets ?? saved.client ?? saved.zookeeper ?? saved.failover) === undefined) {
-      throw new Error(`${file} has no results of --targets, --client, --zookeeper or --failover`);
+    const { targets, client, zookeeper, light, failover } = saved;
+    if ((targets ?? client ?? zookeeper ?? light ?? failover) === undefined) {
+      throw new Error(`${file} has no results of a part of --docs`);
     }
     all.push(saved);
   }
@@ -76,19 +79,20 @@ export const pages = [
 
 /** Keeps the machine and the options of the earlier run, which the later one only completes. */
 function combine(earlier: Saved, later: Saved): Saved {
-  const { targets, client, zookeeper, failover } = later;
+  const { targets, client, zookeeper, light, failover } = later;
   return {
     ...earlier,
     ...(targets && { targets: { rows: { ...earlier.targets?.rows, ...targets.rows } } }),
     ...(client && { client: { ...client, rows: { ...earlier.client?.rows, ...client.rows } } }),
     ...(zookeeper && { zookeeper }),
+    ...(light && { light }),
     ...(failover && { failover }),
   };
 }
 
 /** Returns the text of each block for which there are results. */
 export function blocksOf(saved: Saved): Readonly<Record<string, string>> {
-  const { targets, client, zookeeper, failover = [] } = saved;
+  const { targets, client, zookeeper, light, failover = [] } = saved;
   return {
     machine: machineBlock(saved),
     ...(client && { client: markdown(clientLines(client), 2) }),
@@ -103,6 +107,7 @@ export function blocksOf(saved: Saved): Readonly<Record<string, string>> {
       zookeeper: markdown(zooKeeperLines(zookeeper), 2),
       busyLock: markdown(busyLockLines(zookeeper), 2),
     }),
+    ...(light && { light: markdown(lightLoadLines(light), 2) }),
     ...(targets && zookeeper && { speed: speedBlock(saved.machine, targets, zookeeper) }),
     ...(failover.length > 0 && {
       failover: markdown(failoverLines(failover)),

@@ -36,7 +36,7 @@ export async function runQuorum(job: QuorumJob): Promise<LoadResult> {
   });
 }
 
-class QuorumClient implements PairClient {
+export class QuorumClient implements PairClient {
   readonly #names: PairNames;
   readonly #sockets: Socket[] = [];
   readonly #majority: number;

@@ -1,6 +1,6 @@
 import { connect, type Socket } from 'node:net';
 import type { LoadResult } from './load-result.ts';
-import { type PairJob, PairNames, runPairs } from './pair-load.ts';
+import { type PairClient, type PairJob, PairNames, runPairs } from './pair-load.ts';
 
 export interface ZooKeeperJob extends PairJob {
   /** Each client uses one of these ports. */
@@ -9,22 +9,26 @@ export interface ZooKeeperJob extends PairJob {
   readonly firstClient: number;
 }
 
-/** Runs ZooKeeper's cheapest lock: creates an empty ephemeral znode, and deletes it. */
 export async function runZooKeeper(job: ZooKeeperJob): Promise<LoadResult> {
-  return await runPairs(job, async (at) => {
+  return await runPairs(job, (at) => {
     const number = job.firstClient + at;
-    const client = await ZooKeeperClient.open(job.ports[number % job.ports.length] ?? 0);
-    const names = new PairNames(number);
-    let path = '';
-    return {
-      acquire: () => {
-        path = `/${names.next().key}`;
-        return client.create(path);
-      },
-      release: () => client.delete(path),
-      close: () => client.close(),
-    };
+    return openZooKeeperLock(job.ports[number % job.ports.length] ?? 0, number);
   });
+}
+
+/** Runs ZooKeeper's cheapest lock: creates an empty ephemeral znode, and deletes it. */
+export async function openZooKeeperLock(port: number, number: number): Promise<PairClient> {
+  const client = await ZooKeeperClient.open(port);
+  const names = new PairNames(number);
+  let path = '';
+  return {
+    acquire: () => {
+      path = `/${names.next().key}`;
+      return client.create(path);
+    },
+    release: () => client.delete(path),
+    close: () => client.close(),
+  };
 }
 
 const opcodes = { create: 1, delete: 2, getData: 4, getChildren: 8, closeSession: -11 } as const;

@@ -1,7 +1,10 @@
 export const units = ['blocks', 'bytes'] as const;
 export type Unit = (typeof units)[number];
 
-/** The executed blocks of JavaScript and the allocated bytes of one pair, on all nodes together. */
+/**
+ * The executed blocks of JavaScript and the allocated bytes. Unless the name of its load says
+ * otherwise, that is the cost of one pair on all nodes together.
+ */
 export type Cost = Readonly<Record<Unit, number>>;
 
 /** The cost of each load. */

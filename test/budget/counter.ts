@@ -1,10 +1,11 @@
 import { Session } from 'node:inspector';
 import { GCProfiler, getHeapStatistics } from 'node:v8';
 import type { LoadPlan } from './loads.ts';
+import type { Measure } from './quiet-loads.ts';
 
 /* A child process of `main.ts`. It counts either blocks or bytes, and prints `Counts` as JSON. */
 
-/** The cost of a pair. Blocks have one part for each file of `src`, and bytes only one part. */
+/** The cost of a load's unit. Blocks have a part for each file of `src`, and bytes only one. */
 export type Parts = Readonly<Record<string, number>>;
 
 export interface Counts {
@@ -18,6 +19,8 @@ const countsBlocks = process.argv[2] === 'blocks';
 const warmupCount = countsBlocks ? 1 : 12;
 const roundCount = countsBlocks ? 1 : 5;
 
+const quietRunCount = countsBlocks ? 2 : 100;
+
 const session = new Session();
 if (countsBlocks) {
   session.connect();
@@ -26,16 +29,25 @@ if (countsBlocks) {
 }
 // V8 counts blocks only in code that it loads after the start of the coverage.
 const { control, Load, pairsPerRound, plans } = await import('./loads.ts');
+const { QuietLoad } = await import('./quiet-loads.ts');
 
+const measure = countsBlocks ? countBlocks : countBytes;
+const pairs = Object.entries(plans).map(([name, plan]) => [name, count(plan)] as const);
+const controlParts = count({ ...plans[control.load], settings: control.settings });
+const quiet = new QuietLoad();
 const counts: Counts = {
-  loads: Object.fromEntries(Object.entries(plans).map(([name, plan]) => [name, count(plan)])),
-  control: count({ ...plans[control.load], settings: control.settings }),
+  loads: {
+    ...Object.fromEntries(pairs),
+    'one commit, on the leader': countQuiet((each) => quiet.runPair(1, each)),
+    'one commit, on a follower': countQuiet((each) => quiet.runPair(2, each)),
+    'one idle second, on a node': countQuiet((each) => quiet.runIdle(each), 20),
+  },
+  control: controlParts,
 };
 process.stdout.write(JSON.stringify(counts));
 
 function count(plan: LoadPlan): Parts {
   const load = new Load(plan);
-  const measure = countsBlocks ? countBlocks : countBytes;
   for (let round = 0; round < warmupCount; round += 1) load.runRound(measure);
   const parts: Record<string, number> = {};
   for (let round = 0; round < roundCount; round += 1) {
@@ -44,6 +56,18 @@ function count(plan: LoadPlan): Parts {
     }
   }
   return parts;
+}
+
+/** @param run returns the number of units that it has run */
+function countQuiet(run: (measure: Measure) => number, runsPerWarmup = 200): Parts {
+  for (let count = 0; count < warmupCount * runsPerWarmup; count += 1) run((work) => work());
+  const sums = new Map<string, number>();
+  const add: Measure = (work) => {
+    for (const [name, amount] of measure(work)) sums.set(name, (sums.get(name) ?? 0) + amount);
+  };
+  let unitCount = 0;
+  for (let count = 0; count < quietRunCount; count += 1) unitCount += run(add);
+  return Object.fromEntries([...sums].map(([name, sum]) => [name, sum / unitCount]));
 }
 
 type Amounts = (readonly [part: string, amount: number])[];

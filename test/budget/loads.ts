@@ -97,24 +97,30 @@ export class Load {
   /** Lets each node read all its packets in one turn. Returns false if there were none. */
   #deliver(): boolean {
     const cluster = this.#cluster;
-    let hasDelivered = false;
     for (const node of cluster.nodes) node.endTurn();
-    for (const node of cluster.nodes) {
-      node.runPass(() => {
-        for (const from of cluster.ids) {
-          for (const packet of cluster.link(from, node.id).packets.splice(0)) {
-            node.receive(from, packet);
-            hasDelivered = true;
-          }
-        }
-      });
-    }
+    let hasDelivered = false;
+    for (const node of cluster.nodes) hasDelivered = runWithPackets(node) || hasDelivered;
     return hasDelivered;
   }
 }
 
+/** Lets a node read all its packets in one turn. Returns false if there were none. */
+export function runWithPackets(node: SmallNode): boolean {
+  const { cluster } = node;
+  let hasDelivered = false;
+  node.runPass(() => {
+    for (const from of cluster.ids) {
+      for (const packet of cluster.link(from, node.id).packets.splice(0)) {
+        node.receive(from, packet);
+        hasDelivered = true;
+      }
+    }
+  });
+  return hasDelivered;
+}
+
 /** Unlike the `Client` of other tests, it allocates next to nothing for a request. */
-class Socket {
+export class Socket {
   readonly client: number;
   readonly connection: Connection;
   #received = '';

@@ -96,7 +96,7 @@ function costTable(costs: Costs, stored: Costs): string {
       return [`${cost[unit]}`, budget ? `${((100 * cost[unit]) / budget).toFixed(1)} %` : '-'];
     }),
   ]);
-  return table([['per pair', ...units.flatMap((unit) => [unit, 'of budget'])], ...lines]);
+  return table([['load', ...units.flatMap((unit) => [unit, 'of budget'])], ...lines]);
 }
 
 function check(costs: Costs, stored: Costs): boolean {
