@@ -160,7 +160,8 @@ export class WaitChecker {
     if (wait === undefined || wait.names.length > 1 || wait.state === 'granted') return;
     const hadPlace = wait.state === 'waiting';
     wait.state = 'granted';
-    if (!hadPlace) return;
+    // A caller that doesn't wait may get the pollers' turn, which `QueueChecker` limits.
+    if (!hadPlace || wait.waitMs === 0) return;
     if (wait.queued !== undefined) this.servedCount += 1;
     // This grant may be that of an earlier copy, which found the lock free and had a slow commit.
     const place = wait.sentCount > 1 ? wait.began : (wait.queued?.order ?? wait.began);
