@@ -43,6 +43,8 @@ export interface StoredTokens {
  */
 export class CommittedState {
   readonly #databases: Database[];
+  /** Those that aren't `EMPTY`, in order. Every turn asks for sums, and most servers use one. */
+  #used: readonly Database[] = [];
   /**
    * For each database, the last token granted before its last flush. To run in constant time, a
    * flush leaves the rows of the deleted leases on disk. Their tokens show that they are obsolete.
@@ -138,7 +140,7 @@ export class CommittedState {
 
   /** About how many rows the next checkpoint writes or deletes, including flushed ones. */
   get changedRowCount(): number {
-    return this.#databases.reduce((sum, { changes }) => sum + changes.count, this.#flushedCount);
+    return this.#used.reduce((sum, { changes }) => sum + changes.count, this.#flushedCount);
   }
 
   /** @param useSeconds see `Database.find` */
@@ -189,27 +191,27 @@ export class CommittedState {
 
   /** Estimated memory use of all leases; see `bytesOfLease`. */
   get leaseBytes(): number {
-    return this.#databases.reduce((sum, { leaseBytes }) => sum + leaseBytes, 0);
+    return this.#used.reduce((sum, { leaseBytes }) => sum + leaseBytes, 0);
   }
 
   /** The part of `leaseBytes` that is on V8's heap. */
   get longLeaseBytes(): number {
-    return this.#databases.reduce((sum, { longLeaseBytes }) => sum + longLeaseBytes, 0);
+    return this.#used.reduce((sum, { longLeaseBytes }) => sum + longLeaseBytes, 0);
   }
 
   /** Memory on V8's heap that the next checkpoint frees; see `Changes.retainedBytes`. */
   get retainedBytes(): number {
-    return this.#databases.reduce((sum, { changes }) => sum + changes.retainedBytes, 0);
+    return this.#used.reduce((sum, { changes }) => sum + changes.retainedBytes, 0);
   }
 
   /** Memory on V8's heap that the running checkpoint frees. */
   get frozenBytes(): number {
-    return this.#databases.reduce((sum, { changes }) => sum + changes.frozenBytes, 0);
+    return this.#used.reduce((sum, { changes }) => sum + changes.frozenBytes, 0);
   }
 
   /** Whether any lease has an expiry. */
   get anyExpires(): boolean {
-    return this.#databases.some(({ expiringCount }) => expiringCount > 0);
+    return this.#used.some(({ expiringCount }) => expiringCount > 0);
   }
 
   /** When the next lease expires, ignoring cancelled expiries; `NEVER` if none does. */
@@ -237,7 +239,7 @@ export class CommittedState {
 
   /** Called every tick; see `LeaseRows`. */
   packUnused(): void {
-    const used = this.#databases.filter((database) => database !== EMPTY);
+    const used = this.#used;
     const total = used.reduce((sum, { size }) => sum + size, 1);
     for (const database of used) {
       database.packUnused((this.objectCountMax * (database.size / total + 1 / used.length)) / 2);
@@ -403,7 +405,7 @@ export class CommittedState {
   #applyFlush(db: number): void {
     const size = this.size(db);
     if (size === 0) return;
-    this.#databases[db] = EMPTY;
+    this.#setDatabase(db, EMPTY);
     this.#flushedCount += size;
     this.#flushedTokens[db] = this.#lastToken;
     this.#hasFlushedRows = true;
@@ -426,8 +428,7 @@ export class CommittedState {
   /** Returns the database whose next lease expires first. */
   #firstDatabase(isSkipped?: (db: number) => boolean): Database {
     let first = EMPTY;
-    for (const database of this.#databases) {
-      if (database === EMPTY) continue;
+    for (const database of this.#used) {
       const { nextExpiryMs } = database;
       if (nextExpiryMs === NEVER || isSkipped?.(database.db) === true) continue;
       if (first === EMPTY || nextExpiryMs < first.nextExpiryMs) first = database;
@@ -446,8 +447,13 @@ export class CommittedState {
     const database = this.#database(db);
     if (database !== EMPTY) return database;
     const created = new Database(db, this.hashOf);
-    this.#databases[db] = created;
+    this.#setDatabase(db, created);
     return created;
+  }
+
+  #setDatabase(db: number, database: Database): void {
+    this.#databases[db] = database;
+    this.#used = this.#databases.filter((each) => each !== EMPTY);
   }
 }
 

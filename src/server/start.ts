@@ -23,6 +23,7 @@ import { closeListeners, listenerOf } from './partition-listener.ts';
 import { PortSockets } from './port-sockets.ts';
 import { readinessOf } from './readiness.ts';
 import { Server } from './server.ts';
+import { repeatEvery } from './shared-timer.ts';
 import { stopChecksOf } from './stop-check.ts';
 import { openCertificates, peerTls } from './tls.ts';
 
@@ -130,14 +131,14 @@ async function start(options: Opened): Promise<RunningServer> {
   http?.serve({ listener: listeners.main, turn, isSettling, sources, checks, stopChecks });
   const folder = config.text('dir');
   const folderWatch = new FolderWatch({ folder, onLost: (failure) => running.fail(failure) });
-  const sampler = setInterval(() => server.observer.sample(performance.now()), sampleMs);
+  const stopSampling = repeatEvery(sampleMs, () => server.observer.sample(performance.now()));
   return {
     addresses: listeners.main.addresses,
     nodeId: running.view?.self,
     leaseCount,
     isReady: () => Object.values(checks()).every((problem) => problem === ''),
     stop: async () => {
-      clearInterval(sampler);
+      stopSampling();
       folderWatch.stop();
       certificates?.stop();
       await Promise.all([http?.stop(stopGraceMs), listeners.stop()]);
