@@ -61,6 +61,8 @@ export class WaitChecker {
   readonly #seen = new WeakSet<object>();
   readonly #silentUntilMicros = new Map<string, number>();
   #order = 0;
+  /** The last wait without room. A client may send its command before `began` is called. */
+  #refusedUuid = '';
 
   constructor(options: WaitCheckerOptions) {
     this.#options = options;
@@ -75,6 +77,7 @@ export class WaitChecker {
     const open: OpenWait = { ...wait, ...times, ...progress, uuid, state: 'waiting' };
     this.#open.set(wait, open);
     this.#byUuid.set(uuid, open);
+    if (uuid === this.#refusedUuid) this.refused([uuid]);
   }
 
   ended(wait: Wait): void {
@@ -145,6 +148,7 @@ export class WaitChecker {
    * an old connection has, or still gets.
    */
   refused(command: Words): void {
+    this.#refusedUuid = findUuid(command);
     const wait = this.#find(command);
     if (wait?.state === 'waiting' && wait.waitMs > 0) wait.state = 'placeless';
   }
