@@ -2,6 +2,7 @@ import { mkdir } from 'node:fs/promises';
 import { join } from 'node:path';
 import { elapse } from '../harness/elapse.ts';
 import { NodeGroup } from '../harness/node-group.ts';
+import { Prng, shuffled } from '../harness/prng.ts';
 import { groupOf, portsOf, type TargetGroup } from './cluster-target.ts';
 import { measureCpu } from './idle.ts';
 import type { BenchOptions } from './options.ts';
@@ -72,9 +73,13 @@ export async function measureLightLoad(
         sides.push({ entrant, route, client, times: [] });
       }
     }
-    // The requests alternate, so that all servers meet the same machine.
+    // The requests alternate, so that all servers meet the same machine. Their order varies,
+    // because a server may still use the disk after its reply.
+    const prng = new Prng(1);
     for (let count = 0; count < rounds * acquisitionsPerRound; count += 1) {
-      for (const { client, times } of sides) times.push(await timeAcquisition(client));
+      for (const { client, times } of shuffled(sides, prng)) {
+        times.push(await timeAcquisition(client));
+      }
     }
     for (const { client } of sides) await client.close();
     // The runtimes still compile and collect garbage for a while.

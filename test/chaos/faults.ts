@@ -1,5 +1,5 @@
 import { allDirections, type Direction, directionsBetween } from '../harness/network.ts';
-import type { Prng } from '../harness/prng.ts';
+import { type Prng, shuffled } from '../harness/prng.ts';
 import type { Capabilities } from './abilities.ts';
 import type { Cluster } from './cluster.ts';
 import { leak, slowDns } from './partial-faults.ts';
@@ -264,11 +264,4 @@ export function ringOf(ids: readonly number[]): readonly Direction[] {
     return distance !== 1 && distance !== ids.length - 1;
   };
   return allDirections(ids).filter(({ from, to }) => apart(from, to));
-}
-
-export function shuffled<Item>(items: readonly Item[], prng: Prng): readonly Item[] {
-  const left = [...items];
-  const order: Item[] = [];
-  while (left.length > 0) order.push(...left.splice(prng.below(left.length), 1));
-  return order;
 }

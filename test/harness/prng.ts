@@ -14,3 +14,10 @@ export class Prng extends ProductPrng {
     return item;
   }
 }
+
+export function shuffled<Item>(items: readonly Item[], prng: Prng): readonly Item[] {
+  const left = [...items];
+  const order: Item[] = [];
+  while (left.length > 0) order.push(...left.splice(prng.below(left.length), 1));
+  return order;
+}
