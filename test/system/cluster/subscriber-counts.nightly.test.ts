@@ -30,7 +30,8 @@ test('the count fails while a node is frozen, and its subscribers stay', async (
   const reply = await group.ask(1, 'PUBSUB', 'NUMSUB', 'b').catch((error) => error);
   await group.heal();
   expect(String(reply)).toMatch(/CLUSTERDOWN can't count/);
-  expect(await group.ask(1, 'PUBSUB', 'NUMSUB', 'b')).toEqual(['b', 3]);
+  // Counts fail without a wait until node 3 has connected again.
+  await expect.poll(() => group.ask(1, 'PUBSUB', 'NUMSUB', 'b')).toEqual(['b', 3]);
 });
 
 test('a killed node has no subscribers', async () => {
