@@ -356,8 +356,8 @@ function OtherData() {
     <section>
       <h2>Data</h2>
       <p>
-        This key is a list or a rate limit, not a lock, so it can’t be released. To delete it with
-        its content, use <code>DEL</code>.
+        This key is a list or a rate limit, so it counts as data, not a lock. To delete it with its
+        content, use <code>DEL</code>.
       </p>
     </section>
   `;

@@ -59,6 +59,16 @@ test.each([
   expect(committed.kindCounts()).toEqual({ lock: 0, counter: 0, data: 0 });
 });
 
+const pushIfFree = "if(redis.call('exists','k')==0)then(redis.call)('rpush','k','ann')end";
+
+test.each([
+  [`EVAL ${pushIfFree};redis.call('pexpire','k',60000) 1 k`, ':1 '],
+  [`EVAL ${pushIfFree} 1 k`, '-WRONGTYPE'],
+  ['RPUSH k job; PEXPIRE k 60000', '-WRONGTYPE'],
+])('KFORCE frees a list only if it was taken like a lock: %s', (lines, reply) => {
+  expect(textOf(after(lines), 'KFORCE k')).toContain(reply);
+});
+
 function stored(value: string, id: string, expiresAtMs = NEVER) {
   const terms = { expiresAtMs, serverExpiresAtMs: expiresAtMs, token: tokenOf(1) };
   const grant = encodeClientGrant(id, 1, holder);

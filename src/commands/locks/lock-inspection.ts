@@ -488,7 +488,7 @@ const kforce: Command = {
     const lease = keyspace.find(db, key);
     if (lease === undefined) return ZERO;
     if (kindOf(lease) === 'counter') return IS_COUNTER;
-    if (kindOf(lease) === 'data') return IS_DATA;
+    if (kindOf(lease) === 'data' && !isLeasedList(lease)) return IS_DATA;
     if (hasToken && owner === undefined && lease.type === 'holders') return NEEDS_OWNER;
     const hold = owner === undefined ? lease : findHold(lease, owner);
     if (hold === undefined || (hasToken && hold.token !== Number(token))) return ZERO;
@@ -498,6 +498,11 @@ const kforce: Command = {
     return ONE;
   },
 };
+
+/** A script that finds a key missing, and creates it with an expiry, may keep a lock in a list. */
+function isLeasedList(lease: Lease): boolean {
+  return lease.type === 'list' && isAcquired(lease) && lease.expiresAtMs !== NEVER;
+}
 
 const IS_COUNTER = error(
   'WRONGTYPE the key is a counter, not a lock: it would start again at 1, and repeat tokens. ' +
