@@ -73,6 +73,18 @@ describe.each(forms)('a caller in $title', (form) => {
     },
   );
 
+  test('releases its lock after an outage of more than ten seconds', async () => {
+    const node = await Node.start(form);
+    const holder = (await node.open()).hold('app:job', long);
+    const token = await holder.token;
+    await node.end('SIGKILL');
+    expect(await holder.end('finish')).toBe('ok');
+    await delay(1_000);
+    await node.restart();
+    const next = await node.ask('KLOCK', 'app:job', 'test', '1000', 'WAIT', '15000');
+    expect(next).toBeGreaterThan(Number(token));
+  });
+
   test('reports an outage if the majority is lost during its wait', async () => {
     const group = await NodeGroup.choose({ partitionCount: 1 });
     onTestFinished(() => group.stop());

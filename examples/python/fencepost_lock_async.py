@@ -224,9 +224,11 @@ class _Protocol:
         self._input = b""
         for call in [each for each in self.calls if each.step != "granted"]:
             call.failure, call.failure_count = error, call.failure_count + 1
+            # A dropped release would leave the lock taken for a time to live.
+            extra = call.ttl if call.step == "KUNLOCK" and not self.is_closed else 0
             if not _is_temporary(error):
                 self._finish_step(call, error)
-            elif call.failure_count > 1 and _now() >= call.deadline:  # A new connection has failed.
+            elif call.failure_count > 1 and _now() >= call.deadline + extra:  # on a new connection
                 self._finish_step(call, redis.TimeoutError(f"no lock server replied: {error}"))
             else:
                 self._queue(call)

@@ -215,7 +215,7 @@ public final class Locks implements AutoCloseable {
     }
 
     /**
-     * Releases the lock, even in an interrupted thread. In an outage, the lease expires instead.
+     * Releases the lock, even in an interrupted thread. In an outage, it waits for 10 s at most.
      *
      * @throws LostException if the lease was lost before this call
      */
