@@ -8,12 +8,14 @@ import sys
 import threading
 import time
 from contextlib import suppress
+from decimal import Decimal
+from itertools import count
 
 import fencepost_lock
 import fencepost_lock_async
 import redis.asyncio
 import uvloop
-from redis.exceptions import LockNotOwnedError
+from redis.exceptions import LockError, LockNotOwnedError
 
 port = int(sys.argv[2])
 observer = redis.Redis(port=port)
@@ -190,6 +192,47 @@ def release_after_exceptions_from_signal_handler():
                 with locks.hold("job", ttl=600):
                     pass
     until(lambda: not observer.exists("job"))
+
+
+def continue_after_exception_at_any_line_of_refused_call():
+    """A signal handler can raise an exception at any line. A trace function chooses the line."""
+
+    def trace(frame, event, _):
+        if frame.f_code.co_filename != fencepost_lock.__file__:
+            return None
+        if event == "line" and next(lines) == chosen:
+            raise KeyboardInterrupt
+        if event == "line":
+            time.sleep(0.002)  # lets the file's thread fall asleep
+        return trace
+
+    observer.execute_command("KLOCK", "taken", "test", 600_000)
+    locks = thread_locks()
+    for chosen in count():
+        with locks.hold("job", wait=0):
+            lines = count()
+        sys.settrace(trace)
+        with suppress(KeyboardInterrupt, LockError), locks.hold("taken", wait=0):
+            raise AssertionError("it has got a taken lock")
+        sys.settrace(None)
+        if next(lines) <= chosen:
+            assert chosen > 20
+            return
+
+
+def accept_decimal_times():
+    async def main():
+        async with async_locks().hold("job", **times):
+            assert 20 < observer.ttl("job") <= 30
+
+    times = {"ttl": Decimal(30), "wait": Decimal("0.5")}
+    locks = thread_locks()
+    with locks.hold("other"), locks.hold("job", ttl=times["ttl"]):
+        assert 20 < observer.ttl("job") <= 30
+    with locks.hold("job", **times):
+        pass
+    asyncio.run(main())
+    assert observer.keys() == []
 
 
 def thread_locks(**options):

@@ -30,6 +30,8 @@ describe.skipIf(python === '')('the Python files', () => {
     'close_without_leftovers',
     'report_wrong_path_of_certificate',
     'release_after_exceptions_from_signal_handler',
+    'continue_after_exception_at_any_line_of_refused_call',
+    'accept_decimal_times',
   ])('%s', (name) => expectPass('endings.py', name));
 
   test.for([

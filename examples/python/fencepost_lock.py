@@ -98,7 +98,7 @@ class Locks:
         """
         if not (isinstance(name, str) and name and 0.1 <= ttl < math.inf and 0 <= wait < 1e9):
             raise ValueError("a lock needs a name, a ttl of at least 0.1 s and a finite wait >= 0")
-        session, call = self._get_session(), _Call(name, ttl, wait, stop)
+        session, call = self._get_session(), _Call(name, float(ttl), float(wait), stop)
         try:
             lease = session.acquire(call)
             yield lease
@@ -409,7 +409,9 @@ class _Session:
     def _submit(self, call: _Call) -> None:
         self._inbox.append(call)
         with suppress(IndexError):  # The thread has taken the call already.
-            if self._inbox[0] is call:  # One byte is enough for the whole inbox.
+            # One byte is enough for the whole inbox. But Ctrl-C can keep a caller from sending it,
+            # and the thread has no timer for a call that is over.
+            if (first := self._inbox[0]) is call or first.step == "over":
                 self._wake()
 
     def _wake(self) -> None:

@@ -79,7 +79,7 @@ class Locks:
         """
         if not (isinstance(name, str) and name and 0.1 <= ttl < math.inf and 0 <= wait < 1e9):
             raise ValueError("a lock needs a name, a ttl of at least 0.1 s and a finite wait >= 0")
-        session, call = await self._get_session(), _Call(name, ttl, wait)
+        session, call = await self._get_session(), _Call(name, float(ttl), float(wait))
         try:
             lease = await session.acquire(call)
             try:
