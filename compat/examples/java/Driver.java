@@ -107,7 +107,7 @@ public class Driver {
 
     void watch(Locks.Lease lease) {
       try {
-        if (lease.awaitLoss(Duration.ofDays(1))) report(operation.id(), "lost", Map.of());
+        if (lease.awaitLoss(Duration.ofDays(1))) steps.add("lost");
       } catch (InterruptedException failure) {
         throw new IllegalStateException(failure);
       }
@@ -115,8 +115,8 @@ public class Driver {
 
     void work(Locks.Lease lease) throws InterruptedException {
       try {
-        while (steps.take().equals("write")) {
-          report(operation.id(), "write", Map.of("token", lease.token(), "isLost", lease.isLost()));
+        for (String step; !(step = steps.take()).equals("finish"); ) {
+          report(operation.id(), step, Map.of("token", lease.token(), "isLost", lease.isLost()));
         }
       } catch (InterruptedException cancellation) {
         Thread.sleep(operation.cleanUpMs());

@@ -185,6 +185,7 @@ public final class Locks implements AutoCloseable {
     private long confirmedAtMs; // when the last successful command was sent
     private boolean needsRelease;
     private boolean hasLoss;
+    private Throwable lossCause;
     private boolean isReleased;
     private Future<?> ticks;
     private Request extension;
@@ -199,12 +200,15 @@ public final class Locks implements AutoCloseable {
       return token;
     }
 
-    /** Check this before each write. It reads the clock, so it is right even after a pause. */
+    /**
+     * Check this before each write. It reads the clock, so it is right even after a pause. It is
+     * also true once the lease is closed, because another thread of the job may still be running.
+     */
     public boolean isLost() {
       return lockedGet(() -> {
         // A tenth of the time to live allows for clock drift.
-        if (!isReleased && Clock.nowMs() - confirmedAtMs >= ttlMs - ttlMs / 10) lose();
-        return hasLoss;
+        if (!isReleased && Clock.nowMs() - confirmedAtMs >= ttlMs - ttlMs / 10) lose(link.failure);
+        return hasLoss || isReleased;
       });
     }
 
@@ -232,9 +236,8 @@ public final class Locks implements AutoCloseable {
       if (!isFirst) return;
       over.countDown();
       count(0, -1);
-      var cause = lockedGet(() -> link.failure);
       var release = release();
-      if (isLost()) throw new LostException(name, cause);
+      if (hasLoss) throw new LostException(name, lossCause);
       // Only the first copy proves a loss, because an earlier copy may have released the lease.
       if (lockedGet(() -> release.isRefused) && release.value() == 0) {
         throw new LostException(name, null);
@@ -283,23 +286,24 @@ public final class Locks implements AutoCloseable {
     private void tick() {
       locked(() -> {
         boolean isDue = Clock.nowMs() - confirmedAtMs >= ttlMs / 3;
-        if (isLost() || isReleased || extension != null || !isDue) return;
+        if (isLost() || extension != null || !isDue) return;
         extension = new Request(confirmedAtMs + ttlMs, 0, "KEXTEND", name, owner, "" + ttlMs);
-        extension.reply.whenComplete((value, failure) -> confirm(value));
+        extension.reply.whenComplete(this::confirm);
         link.enqueue(extension);
       });
     }
 
-    private void confirm(Long value) {
-      if (isReleased || isLost()) return;
+    private void confirm(Long value, Throwable failure) {
+      if (isLost()) return;
       if (value != null && value == token) confirmedAtMs = extension.sentAtMs;
-      else lose();
+      else lose(failure);
       extension = null;
     }
 
-    private void lose() {
+    private void lose(Throwable cause) {
       if (hasLoss) return;
       hasLoss = true;
+      lossCause = cause;
       if (extension != null) extension.reply.cancel(false);
       over.countDown();
     }
