@@ -113,6 +113,9 @@ describe.each(forms)('a waiter in $title', (form) => {
   test.for(['cancelled', 'timeout'])('leaves no lock if it is %s near its grant', async (how) => {
     const node = await Node.start(form);
     const driver = await node.open();
+    // Java's first call takes so long that the waits would end after the last release.
+    const first = driver.hold('app:job', long);
+    expect(await first.token.then(() => first.end('finish'))).toBe('ok');
     const names = crowd.slice(0, 80);
     for (const name of names) await node.take(name);
     const waitMs = how === 'timeout' ? 3_000 : long.waitMs;
