@@ -12,19 +12,25 @@ import type { Starvation } from '../policies/doctor/starvation.ts';
  * The attempts are counted for the lock, because a poller may change its owner and its connection.
  */
 
-/** Attempts that are further apart are single tries. */
-const intervalMsMax = 5_000;
+/** Attempts that are further apart are single tries. Many programs sleep for five seconds. */
+const intervalMsMax = 5_500;
 
-export const pauseMsMax = 1_100;
+const pauseMsMax = 1_100;
 
 /** A pause begins at most this long before the expected attempt, so that it can last until then. */
 const leadMsMax = 900;
 
+/** An attempt may come this much earlier than expected. */
+const earlyMs = 50;
+
 /** The pauses of node-redlock vary by this factor. After that many intervals, a poller has gone. */
 const overdueFactor = 3;
 
-/** A rest takes this multiple of its pause, so that a hot lock is idle for at most a quarter. */
-const restFactor = 3;
+/**
+ * A rest takes this multiple of its pause. Together with the time of its handovers, a hot lock is
+ * then idle for at most a quarter of the time.
+ */
+const restFactor = 4;
 
 /** Decides when the clients that poll for one lock get their turn. */
 export class PolledLock {
@@ -80,7 +86,7 @@ export class PolledLock {
     if (starvation === undefined || this.#servedMs === undefined) return false;
     if (nowMs < this.#restEndMs || nowMs >= this.#overdueMs) return false;
     // If the next holder will probably have finished before the attempt, its release will do.
-    const leadMs = 1.5 * (nowMs - this.#servedMs) + this.#intervalMs / 4;
+    const leadMs = 1.5 * (nowMs - this.#servedMs) + earlyMs;
     const expectedMs = starvation.lastMs + this.#intervalMs;
     if (expectedMs - nowMs > Math.min(leadMs, leadMsMax)) return false;
     this.#pausedMs = nowMs;

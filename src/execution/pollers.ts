@@ -100,13 +100,15 @@ export class Pollers {
    * @param lastToken the partition's last token before it ran
    */
   noteRun(request: Request, lastToken: number): void {
-    const { commands, keyspace, partition, queue } = this.#context;
+    const { commands, keyspace, partition, policies, queue } = this.#context;
+    const { hasChangedKey } = keyspace;
     const refusals = keyspace.encounters.filter(({ kind }) => kind === 'refusal');
     const mayHaveTaken = keyspace.lastToken > lastToken && !this.isEmpty;
-    if (keyspace.hasChangedKey && refusals.length === 0 && !mayHaveTaken) return;
+    if (hasChangedKey && refusals.length === 0 && !mayHaveTaken) return;
     for (const { db, args } of commandsOf(request.work)) {
       const command = commands.find(args);
       if (command === undefined) continue;
+      const isIdleScript = !hasChangedKey && purposeOf(command, args) === 'script';
       for (const key of keysOf(command, args) ?? []) {
         const name = nameOf({ db, key });
         const lock = this.#locks.get(name);
@@ -118,11 +120,10 @@ export class Pollers {
           if (waiting !== undefined) this.resume(waiting);
           continue;
         }
-        // Each library's script has its own refusal. Only the holder's scripts name its owner.
+        // A script has its own way to refuse, and may as well be a monitor or check a token.
         const isRefused =
-          purposeOf(command, args) === 'script' && !keyspace.hasChangedKey
-            ? !args.includes(lease.value)
-            : refusals.some((refusal) => refusal.lease.key === key);
+          refusals.some((refusal) => refusal.lease.key === key) ||
+          (isIdleScript && policies.wouldAcquire(this.#context, { db, args }, lease));
         if (!isRefused || this.isLastTry(request, waiting)) continue;
         (lock ?? this.#add(name))?.noteRefused(partition.monotonicMs);
       }

@@ -9,6 +9,7 @@ import type { Keyspace } from '../keyspace/keyspace.ts';
 import type { Holder, Lease } from '../keyspace/lease.ts';
 import type { ErrorReply, Reply } from '../resp/reply.ts';
 import type { PolicyContext } from './context.ts';
+import type { Call } from './doctor/call.ts';
 import { Doctor, type DoctorHost } from './doctor/doctor.ts';
 import { DryRun } from './doctor/dry-run.ts';
 import { createKdoctor } from './doctor/kdoctor.ts';
@@ -36,6 +37,7 @@ import { renewRecord } from './redlock/vote-record.ts';
  *   observe                              redlock, then doctor: report faults, and change no lease
  *   counted                              late: records the writes
  *   waitFailed                           doctor: counts the wait as a refusal
+ *   wouldAcquire                         doctor: runs a script again as if its lock were free
  *   pollersPassed                        doctor: reports pollers that a lock's queue starves
  *   applied           every replica      late, then doctor: follow the log
  *
@@ -164,6 +166,12 @@ export class Policies implements CommandHooks {
   /** Called when a client has stopped waiting for a lock that still has this lease. */
   waitFailed(lease: Lease, caller: Holder, sinceMs: number): void {
     this.doctor.waitFailed(this.#keyspace, lease, caller, sinceMs);
+  }
+
+  /** Returns whether a call that has just changed nothing is an attempt to acquire the lock. */
+  wouldAcquire(context: PolicyContext, call: Call, lease: Lease): boolean {
+    this.#dryRun ??= new DryRun(context);
+    return this.#dryRun.wouldAcquire(call, lease);
   }
 
   /** Called when a waiter has got a lock that clients have polled for in vain. */

@@ -32,6 +32,7 @@ const styles = {
 
 const waits = {
   KLOCK: (owner: string) => `KLOCK a ${owner} 60000 WAIT 60000`,
+  short: (owner: string) => `KLOCK a ${owner} 60000 WAIT 800`,
   KMLOCK: (owner: string) => `KMLOCK 2 a b ${owner} 60000 WAIT 60000`,
   semaphore: (owner: string) => `KLOCK a ${owner} 60000 LIMIT 2 WAIT 60000`,
 };
@@ -91,6 +92,8 @@ describe('a client that polls for a lock with a queue', () => {
     { intervalMs: 100, countMin: 15 },
     { intervalMs: 1_000, countMin: 3 },
     { intervalMs: 3_000, countMin: 1 },
+    { intervalMs: 5_050, countMin: 1, runMs: 11_000 },
+    { intervalMs: 3_000, countMin: 1, wait: 'short' },
     { intervalMs: 100, countMin: 15, style: 'KLOCK' },
     { intervalMs: 100, countMin: 15, style: 'KMLOCK' },
     { intervalMs: 100, countMin: 15, style: 'script' },
@@ -198,6 +201,7 @@ describe("the pollers' turn", () => {
   test.for([
     ['a single try', wait, (count: number) => (count === 0 ? poll(count) : undefined)],
     ['a reader', wait, () => 'GET a'],
+    ['a script that only reads', wait, () => "EVAL return(redis.call('pttl',KEYS[1])) 1 a"],
     ['the last try of a waiter', wait, () => 'KLOCK a next 60000'],
     ['a poller, if a standby is next', 'KLOCK a next:election-candidate:1 60000 WAIT 60000', poll],
   ] as const)("doesn't begin for %s", ([, nextWait, attempt]) => {

@@ -59,6 +59,12 @@ export class DryRun implements CommandRunner {
     return changed === undefined ? [] : restored.map((lease, at) => intentOf(lease, changed[at]));
   }
 
+  /** Returns whether the call would acquire the lock if that were free. */
+  wouldAcquire(call: Call, lease: Lease): boolean {
+    const free = (): void => this.#context.keyspace.stage(lease.db, lease.key, undefined);
+    return this.#run(call, [lease], free)?.[0] !== undefined;
+  }
+
   /** Returns what the keys of the leases hold after the call; undefined if it takes too long. */
   #run(
     { db, args }: Call,

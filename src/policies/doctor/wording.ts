@@ -47,7 +47,7 @@ const mixedRemedy =
 const databasesAdvice = 'give each address its own database, such as 1, 2 and 3';
 
 export const starvationRemedy =
-  'Let the client try at least every 3 seconds, or let it join the queue with KLOCK and WAIT.';
+  'Let the client try at least every 5 seconds, or let it join the queue with KLOCK and WAIT.';
 
 const remedies: Readonly<Record<FindingKind, string>> = {
   'lock-taken-away':
