@@ -553,6 +553,9 @@ func (r *request) answer(reply any) {
 var temporaryReply = regexp.MustCompile(
 	`^(CLUSTERDOWN|LOADING|UNCERTAIN|TRYAGAIN|LATE|ERR max number of clients)\b`)
 
+// Some versions of go-redis before 9.20 pass on only the text of a Sentinel's error.
+var refusedLogin = regexp.MustCompile(`\b(WRONGPASS|NOAUTH|NOPERM) `)
+
 // isTemporary returns whether another attempt, perhaps through another node, can succeed.
 func isTemporary(err error) bool {
 	// redis.Nil comes from a Sentinel that knows no master.
@@ -560,6 +563,9 @@ func isTemporary(err error) bool {
 		// A wait gets the refusal of a recovery period only at its end.
 		isRecovering := strings.HasPrefix(reply.Error(), "TRYAGAIN the server has recovered")
 		return temporaryReply.MatchString(reply.Error()) && !isRecovering
+	}
+	if refusedLogin.MatchString(err.Error()) {
+		return false
 	}
 	var netErr *net.OpError
 	isTLSAlert := errors.As(err, &netErr) && netErr.Op == "remote error"
