@@ -154,7 +154,7 @@ test('shows the clients that wait, and how long they waited', async () => {
 test('findings and withheld changes are counted from 0, also in INFO', async () => {
   const counts = async () =>
     Object.fromEntries([...(await scrape())].filter(([name]) => /_(doctor|guard)_/.test(name)));
-  expect(Object.values(await counts())).toEqual(Array(13).fill(0));
+  expect(Object.values(await counts())).toEqual(Array(14).fill(0));
   const clients = await CarelessClients.open(server.addresses[0]?.port ?? 0);
   await clients.mailer.send('CONFIG', 'SET', 'guard-locks', 'guarded:*');
   await clients.releaseLate('mail');

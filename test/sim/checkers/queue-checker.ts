@@ -52,6 +52,8 @@ export class QueueChecker {
   readonly #passed = new Set<string>();
   /** By node and partition, then by request id: since when the lock of a KLOCK has been free. */
   readonly #freeSinceMicros = new Map<string, ReadonlyMap<string, number>>();
+  /** The owners that have sent `WAIT 0`. In the log, their tries look like waits. */
+  readonly tryingOwners = new Set<string>();
   /** The number of locks that clients have waited for and got. A run without any proves nothing. */
   servedCount = 0;
   leftCount = 0;
@@ -114,7 +116,8 @@ export class QueueChecker {
           const ticket = this.#findTicket(requestId, hold.owner);
           const grantedMs = holderOf(hold)?.sinceMs ?? 0;
           const place = `${name} ${db} ${key}`;
-          const isPoller = ticket === undefined && !/^[ws]/.test(requestId);
+          const isTry = !/^[ws]/.test(requestId) || this.tryingOwners.has(hold.owner);
+          const isPoller = ticket === undefined && isTry;
           if (!isPoller) this.#passed.delete(place);
           if (ticket === undefined && this.#mayHaveTicket(name, requestId, grantedMs)) continue;
           for (const [id, other] of known) {

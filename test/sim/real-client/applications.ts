@@ -288,9 +288,12 @@ export class Applications {
       onSent: (request) => {
         this.blame.sent(request);
         const { args } = request;
+        const waitAt = args.indexOf('WAIT');
+        const isTry = waitAt > 0 && args[waitAt + 1] === '0';
+        if (isTry) for (const arg of args) this.#world.queues.tryingOwners.add(arg);
         if (args[0] !== 'KLOCK') return;
-        // A client whose connection has no room for another wait polls.
-        if (args.includes('ASYNC')) this.waits.sent(args);
+        // A client polls if its connection has no room for another wait, or its time is over.
+        if (args.includes('ASYNC') && !isTry) this.waits.sent(args);
         else this.waits.refused(args);
       },
       onResult: (command, result) => this.#noteResult(application, command, result),
