@@ -21,6 +21,20 @@ describe.skipIf(prepareJava().length === 0)('a lease in Java', () => {
     expect(output).toContain('held: false\nclosed: true, true\n');
   });
 
+  test("has the key prefix of Jedis' configuration", async () => {
+    const output = await runProgram(`
+      var prefix = new redis.clients.jedis.util.PrefixedKeyArgumentPreProcessor("shop:");
+      var prefixed = DefaultJedisClientConfig.builder().user("app").password("secret")
+          .commandKeyArgumentPreProcessor(prefix).build();
+      var lease = new Locks(address, prefixed).hold("job", minute, minute);
+      try {
+        locks.hold("shop:job", minute, Duration.ZERO);
+      } catch (Locks.TakenException taken) {
+        System.out.println(taken.getMessage());
+      }`);
+    expect(output).toContain('another owner holds the lock shop:job');
+  });
+
   test('names the error that has ended it', async () => {
     const output = await runProgram(`
       try (var lease = locks.hold("job", Duration.ofSeconds(9), minute)) {
@@ -45,7 +59,8 @@ async function runProgram(statements: string): Promise<string> {
       class Example {
         public static void main(String[] args) throws Exception {
           var config = DefaultJedisClientConfig.builder().user("app").password("secret").build();
-          var locks = new Locks(new HostAndPort("127.0.0.1", ${port}), config);
+          var address = new HostAndPort("127.0.0.1", ${port});
+          var locks = new Locks(address, config);
           var minute = Duration.ofMinutes(1);
           ${statements}
         }

@@ -79,6 +79,7 @@ describe('a report', () => {
     targets: { rows: { leader: { Fencepost: samples(7), Redis: samples(9) } } },
     client: { heldLocks: 1, rows: { cluster: { samples: samples(3), controls: samples(2) } } },
     zookeeper: { versions: '', comparisons: [{ nodeCount: 3, use: 'leader', servers }] },
+    light: [],
     failover: [{ contender: 'Fencepost', fault: 'kill', samples: [] }],
   };
 

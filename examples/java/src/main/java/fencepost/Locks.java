@@ -98,6 +98,7 @@ public final class Locks implements AutoCloseable {
   private final Condition countsChanged = mutex.newCondition();
   private final ScheduledThreadPoolExecutor timer =
       new ScheduledThreadPoolExecutor(1, task -> newThread("fencepost-timer", task));
+  private final JedisClientConfig config;
   private final Link link;
   private int callCount;
   private int jobCount;
@@ -116,13 +117,14 @@ public final class Locks implements AutoCloseable {
 
   private Locks(JedisClientConfig config, Supplier<HostAndPort> addresses) {
     timer.setRemoveOnCancelPolicy(true);
-    link = new Link(Objects.requireNonNull(config), addresses);
+    this.config = Objects.requireNonNull(config);
+    link = new Link(config, addresses);
     link.writer.start();
   }
 
   /**
    * Waits up to `wait` for the lock, and extends its lease until you close it. A wait of zero tries
-   * once. The name gets no key prefix.
+   * once. The name gets the key prefix of the configuration, like the keys of other commands.
    *
    * @throws TakenException if another owner has held the lock for the whole wait
    * @throws UnavailableException in an outage; a wrong password gives Jedis' own exception instead
@@ -134,7 +136,7 @@ public final class Locks implements AutoCloseable {
       throw new IllegalArgumentException(
           "a lock needs a name, a ttl of at least 100 ms, and a wait of 0 or more");
     }
-    var lease = new Lease(name, ttlMs);
+    var lease = new Lease(keyOf(name), ttlMs);
     count(+1, 0);
     try {
       lease.acquire(Clock.nowMs() + Math.min(MILLISECONDS.convert(wait), 1L << 42));
@@ -706,6 +708,21 @@ public final class Locks implements AutoCloseable {
     } catch (InterruptedException interruption) {
       uninterruptibly(wait);
       Thread.currentThread().interrupt();
+    }
+  }
+
+  /** Uses reflection, because a configuration can have a key prefix only since Jedis 8. */
+  private String keyOf(String name) {
+    try {
+      var getter = JedisClientConfig.class.getMethod("getCommandKeyArgumentPreProcessor");
+      var prefixer = getter.invoke(config);
+      if (prefixer == null) return name;
+      var actualKey = getter.getReturnType().getMethod("actualKey", Object.class);
+      return (String) actualKey.invoke(prefixer, name);
+    } catch (NoSuchMethodException olderJedis) {
+      return name;
+    } catch (ReflectiveOperationException failure) {
+      throw new IllegalStateException("can't add the key prefix to " + name, failure);
     }
   }
 
