@@ -6,22 +6,26 @@ import { findRecord } from '../../src/cli/run/hold-record.ts';
 import { predecessorsOf } from '../../src/cluster/predecessors.ts';
 import { FencepostClient } from '../../src/index.ts';
 import { Keyspace } from '../../src/keyspace/keyspace.ts';
+import { findRecoveryMs, recoveryPlaceOf } from '../../src/keyspace/recovery-record.ts';
 import { findTakenUntilMs } from '../../src/policies/redlock/overwritten-lease.ts';
 import { readBackup } from '../../src/recovery/restore.ts';
+import { readIdentity } from '../../src/store/identity.ts';
+import { nodeDisk } from '../../src/store/platform.ts';
 import { fencepostVersion } from '../../src/telemetry/version.ts';
 import { NodeGroup } from '../harness/node-group.ts';
-import { buildRelease, lacksRelease } from '../harness/release-build.ts';
+import { buildRelease, lacksRelease, lastRelease } from '../harness/release-build.ts';
 import { runFencepost } from '../harness/run-command.ts';
-import { startServer } from '../harness/server-process.ts';
+import { type ServerOptions, startServer } from '../harness/server-process.ts';
 import { pack, unpack } from './packed-folder.ts';
 import { temporaryFolder } from './temporary-folder.ts';
 
 /*
  * The samples have the records that 0.8.0 has introduced: `backup` is from a restored cluster, and
  * `replaced` is the data folder of an old node. 0.9.0 has added the job's clock to the record of a
- * hold. `DATA_FOLDER_WRITE=1` writes a missing sample of this version.
+ * hold. `started-over` and its backup have the additions of 0.11.0, which CONTRIBUTING.md lists.
+ * `DATA_FOLDER_WRITE=1` writes a missing sample of this version.
  */
-const versions = ['0.8.0', '0.9.0', '0.10.0'];
+const versions = ['0.8.0', '0.9.0', '0.10.0', '0.11.0'];
 const sampleOf = (version: string) => new URL(`./records-${version}.json.gz`, import.meta.url);
 const sample = sampleOf(fencepostVersion);
 const dayMs = 86_400_000;
@@ -55,6 +59,8 @@ test.for([
   ['this build', '0.8.0', undefined],
   ['this build', '0.9.0', undefined],
   ['this build', '0.10.0', undefined],
+  ['this build', '0.11.0', undefined],
+  ['the last release', '0.11.0', lastRelease],
 ] as const)(
   "%s serves the restored data of %s, with a cron job's hold",
   { timeout: 600_000 },
@@ -72,6 +78,54 @@ test.for([
     expect(await findRecord(client, { name: 'cron', owner })).toMatchObject({ hasJobEnded: true });
   },
 );
+
+test('this build reads the recovery period and the lost leases of 0.11.0', async () => {
+  const [, data] = (await readBackup(unpacked('0.11.0', 'started-over.backup'))).partitions;
+  assert(data !== undefined);
+  const { db, key } = recoveryPlaceOf(data.committed);
+  const record = new Keyspace(data.committed, { leaseGuardPercent: 0 }).findStored(db, key);
+  expect(findRecoveryMs(record, data.timeMs)).toBeLessThanOrEqual(data.timeMs);
+  const identity = readIdentity(nodeDisk, unpacked('0.11.0', 'started-over/identity'));
+  expect(identity?.record.hasLostLeases).toBe(true);
+});
+
+test.for([
+  { inFile: 'third', works: 'third', outcome: 'applies a changed password' },
+  { inFile: 'first', works: 'second', outcome: 'brings back no retired password' },
+])('a start on the folder of 0.11.0 $outcome', async ({ inFile, works }) => {
+  const dataFolder = unpacked('0.11.0', 'started-over');
+  const { call } = await startWithUser({ dataFolder }, { inFile, works });
+  expect(await call('KREAD', 'kept')).toContain('"value"');
+});
+
+test.skipIf(lacksRelease(lastRelease))(
+  'the last release opens a folder with the additions of 0.11.0',
+  { timeout: 600_000 },
+  async () => {
+    const dataFolder = unpacked('0.11.0', 'started-over');
+    const options = { dataFolder, build: await buildRelease(lastRelease) };
+    const { call } = await startWithUser(options, { inFile: 'second', works: 'second' });
+    expect(await call('KREAD', 'kept')).toContain('"value"');
+  },
+);
+
+/** Starts a server whose users file gives `app` one password, and logs in with the expected one. */
+async function startWithUser(
+  options: ServerOptions & { readonly dataFolder: string },
+  password: { readonly inFile: string; readonly works: string },
+) {
+  const file = `${temporaryFolder()}.acl`;
+  fs.writeFileSync(file, `user app on >${password.inFile} ~* &* +@all\n`);
+  const server = await startServer({ ...options, args: ['--aclfile', file] });
+  onTestFinished(async () => void (await server.stop()));
+  const url = `redis://app:${password.works}@127.0.0.1:${server.port}`;
+  const client = new FencepostClient({ nodes: [url] });
+  onTestFinished(() => client.close());
+  const call = async (name: string, ...args: string[]): Promise<string> =>
+    JSON.stringify(await client.call(name, ...args));
+  expect(await call('ACL', 'WHOAMI')).toBe('"app"');
+  return { server, call };
+}
 
 function unpacked(version: string, name: string): string {
   const folder = temporaryFolder();
@@ -99,6 +153,7 @@ async function writeSample(): Promise<void> {
   await run('restore', backup, '--replaces=', ...place);
   await Promise.all(ids.map((id) => group.start(id, group.foundingFlags(id, peers))));
   await run('cluster', 'status', '--wait', port);
+  await run('cluster', 'end-recovery', port);
   expect(await group.runUntilExit(group.place(3))).toMatchObject({ code: 64 });
   fs.cpSync(group.place(3).folder, join(folder, 'replaced'), { recursive: true });
 
@@ -108,7 +163,25 @@ async function writeSample(): Promise<void> {
   await set(1, 'done', 'XX');
   await run('run', port, 'cron', '--hold-at-least', '24h', '--', 'true');
   await run('backup', backup, port);
+  await writeStartedOver(join(folder, 'started-over'));
   fs.writeFileSync(sample, pack(folder));
+}
+
+/** The release comes after the backup's checkpoint, so that its effects stay in the log. */
+async function writeStartedOver(dataFolder: string): Promise<void> {
+  await run('repair', '--start-over', '--data', dataFolder);
+  const first = await startWithUser({ dataFolder }, { inFile: 'first', works: 'first' });
+  await first.call('ACL', 'SETUSER', 'app', 'on');
+  await first.server.stop();
+  const { server, call } = await startWithUser(
+    { dataFolder },
+    { inFile: 'second', works: 'second' },
+  );
+  await call('KWRITE', 'kept', 'value');
+  await run('backup', `${dataFolder}.backup`, `--port=${server.port}`);
+  await call('KLOCK', 'released', 'owner', '2000', 'WAIT', '10000');
+  expect(await call('KUNLOCK', 'released', 'owner')).toBe('1');
+  await server.stop();
 }
 
 async function run(...args: string[]): Promise<void> {
