@@ -32,8 +32,11 @@ export interface LateMark {
  * as older. Suppose that a node stalls, grants a lock to a pool, and freezes. The release on
  * another connection is dated before the stall, but must not conflict with that grant. Without the
  * freeze, the release would have run after these writes too.
+ *
+ * With the two ticks that `SeenIndexes` adds, this must end before the client may move on.
+ * Otherwise the client's next lease would count as older than its delayed release.
  */
-export const patienceMs = 1_000;
+export const patienceMs = timing.lateMs - 2 * timing.tickMs;
 
 /** All that the rule stores about one request. */
 export class Delay {

@@ -1,4 +1,5 @@
 import { describe, expect, test } from 'vitest';
+import { limits } from '../../../src/base/limits.ts';
 import { plainReply } from '../../harness/small-client.ts';
 import { LATE, setNx, start } from './delays.ts';
 
@@ -24,6 +25,25 @@ describe.each(['clients', 'peers'])('a paused node that first reads its %s', (fi
     expect([plainReply(released), ask('GET k')]).toEqual([reply, holder]);
   });
 });
+
+test.each([950, 1_000, 1_050, 1_500])(
+  'a release at the end of a long pipeline ends no lease that began %d ms into a pause',
+  (pauseMs) => {
+    const { cluster, ask } = start();
+    const client = cluster.node(3).open();
+    expect(ask('SET other 1')).toBe('OK');
+    cluster.run(100).freeze(3);
+    cluster.run(pauseMs);
+    expect(ask(setNx)).toBe('OK');
+    // The node dispatches the release only after it has learned of the new lease.
+    cluster.resume(3, () => {
+      for (let count = 0; count <= limits.shareCountMax; count += 1) client.run('EXISTS', 'k');
+      client.run('DEL', 'k');
+    });
+    cluster.run(1_500);
+    expect(ask('GET k')).toBe('a');
+  },
+);
 
 test('a node that has no leader for 3.5 s gives no error, even just after a pause', () => {
   const { cluster, ask } = start();
