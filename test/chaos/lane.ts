@@ -1,6 +1,6 @@
 import { messageOf } from '../../src/base/errors.ts';
 import type { HistoryEvent, Operation } from '../checker/history.ts';
-import { Connection, NoReply, type ServerAddress } from '../harness/connection.ts';
+import { Connection, isRefusal, NoReply, type ServerAddress } from '../harness/connection.ts';
 import { elapse, monotonicMs } from '../harness/elapse.ts';
 import { type CommandSet, commandOf, outcomeOf, recordHolder } from '../harness/lease-commands.ts';
 import type { Prng } from '../harness/prng.ts';
@@ -221,11 +221,6 @@ export class Lane {
     const place = this.#own.indexOf(key);
     if (place !== -1) this.#own[place] = this.#context.keys.own();
   }
-}
-
-/** Returns whether the reply guarantees that the command was not executed. */
-function isRefusal({ message }: Error): boolean {
-  return /^(CLUSTERDOWN|LOADING|TRYAGAIN) /.test(message);
 }
 
 function chooseOperation({

@@ -222,3 +222,8 @@ export async function askOnce(
     connection?.close();
   }
 }
+
+/** Returns whether the error is one with which a fault refuses a command, without any effect. */
+export function isRefusal({ message }: Error): boolean {
+  return /^(CLUSTERDOWN|LATE|LOADING|TRYAGAIN) /.test(message);
+}

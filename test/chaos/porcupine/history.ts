@@ -1,4 +1,4 @@
-import { Connection, NoReply, type PlainReply } from '../../harness/connection.ts';
+import { Connection, isRefusal, NoReply, type PlainReply } from '../../harness/connection.ts';
 import { elapse, monotonicMs } from '../../harness/elapse.ts';
 import { extendScript, parseHolder } from '../../harness/lease-commands.ts';
 import type { Prng } from '../../harness/prng.ts';
@@ -133,7 +133,7 @@ export class History {
       return result;
     }
     // These errors promise that the command had no effect, so the history omits it.
-    if (/^(CLUSTERDOWN|LOADING|TRYAGAIN) /.test(reply.message)) return undefined;
+    if (isRefusal(reply)) return undefined;
     if (connection.isRejected) return undefined;
     if (!reply.message.startsWith('UNCERTAIN ')) throw new Error(`${args[0]}: ${reply.message}`);
     if (call.kind === 'read' || call.kind === 'count') return undefined;
