@@ -1,6 +1,6 @@
 import { limits } from '../../src/base/limits.ts';
 import { timing } from '../../src/base/timing.ts';
-import { findException, findRefusal } from './exceptions.ts';
+import { extendsWriteLock, findException, findRefusal } from './exceptions.ts';
 import { type Copy, copyOf, type Delivery, type Intent, type Owner } from './model.ts';
 import type { Arrival, Message, Network, Wire } from './network.ts';
 import { inspectScript, writeMember } from './scripts.ts';
@@ -317,12 +317,18 @@ export class Checker {
     const { isBalanced } = owner.group;
     if (!isBalanced && !this.#isSettled(owner)) return;
     // A rival needs a quorum of servers that are up and free.
-    const freeAt = this.#copiesOf(owner).map(({ latestMs, mayBeAlone }, at) => {
-      if (!isBalanced && this.#network.down.has(at + 1)) return Infinity;
-      return isAlone && !mayBeAlone ? 0 : latestMs;
-    });
-    const freeMs = medianOf(freeAt);
+    const findFreeMs = (isUpgraded: (nodeId: number) => boolean): number =>
+      medianOf(
+        this.#copiesOf(owner).map(({ latestMs, mayBeAlone }, at) => {
+          if (!isBalanced && this.#network.down.has(at + 1)) return Infinity;
+          return isAlone && !mayBeAlone && !isUpgraded(at + 1) ? 0 : latestMs;
+        }),
+      );
+    const freeMs = findFreeMs(() => false);
     if (endMs <= freeMs + roundingMs || this.#diverged.has(owner.key)) return;
+    if (!isBalanced && endMs <= findFreeMs((id) => extendsWriteLock(owner, id)) + roundingMs) {
+      return this.#except(owner, 'a node that has missed the write lock extends it');
+    }
     const exception = findException(owner, endMs - roundingMs, { lagMs: this.#lagMs, freeMs });
     const change = freeMs === 0 && !isAlone ? 'release' : 'change';
     const kind = isBalanced ? (`${change} without effect` as const) : 'lock stays';

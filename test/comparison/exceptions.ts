@@ -40,6 +40,19 @@ export function findException(
     : 'an acquisition follows the releases';
 }
 
+/**
+ * Returns whether the last request through a node is an extension that may have found the owner's
+ * write lock. It then votes for that, even if a separate server would have only the read lock.
+ */
+export function extendsWriteLock(owner: Owner, nodeId: number): boolean {
+  const last = owner.through(nodeId).findLast(mayHaveWritten);
+  if (last?.intent.op !== 'extend') return false;
+  return nodesOf(owner.deliveries).some((otherId) => {
+    const { latestMs, mayBeAlone } = copyOf(owner.through(otherId), 0, last);
+    return mayBeAlone && latestMs > last.readMs;
+  });
+}
+
 /** Returns the name of the case in which a request that one server accepts is refused. */
 export function findRefusal(owner: Owner, refused: Delivery): string | undefined {
   const { intent, wire, readAt } = refused;
