@@ -105,6 +105,8 @@ export class Pollers {
     const refusals = keyspace.encounters.filter(({ kind }) => kind === 'refusal');
     const mayHaveTaken = keyspace.lastToken > lastToken && !this.isEmpty;
     if (hasChangedKey && refusals.length === 0 && !mayHaveTaken) return;
+    // Dry runs are outside the time limit, so a request gets only a few.
+    let dryRunsLeft = limits.dryRunCountMax;
     for (const { db, args } of commandsOf(request.work)) {
       const command = commands.find(args);
       if (command === undefined) continue;
@@ -123,7 +125,9 @@ export class Pollers {
         // A script has its own way to refuse, and may as well be a monitor or check a token.
         const isRefused =
           refusals.some((refusal) => refusal.lease.key === key) ||
-          (isIdleScript && policies.wouldAcquire(this.#context, { db, args }, lease));
+          (isIdleScript &&
+            dryRunsLeft-- > 0 &&
+            policies.wouldAcquire(this.#context, { db, args }, lease));
         if (!isRefused || this.isLastTry(request, waiting)) continue;
         (lock ?? this.#add(name))?.noteRefused(partition.monotonicMs);
       }

@@ -1,4 +1,6 @@
-import { describe, expect, test } from 'vitest';
+import { describe, expect, onTestFinished, test, vi } from 'vitest';
+import { limits } from '../../src/base/limits.ts';
+import { DryRun } from '../../src/policies/doctor/dry-run.ts';
 import { type Answer, type Client, plainReply } from '../harness/small-client.ts';
 import { SmallCluster, tickMs } from '../harness/small-cluster.ts';
 
@@ -223,4 +225,19 @@ describe("the pollers' turn", () => {
     expect([next.reply.kind, last.reply.kind]).toEqual(['integer', 'integer']);
     expect(plainReply(say('GET a'))).toBe('end');
   });
+});
+
+test('a transaction of many idle scripts on a lock with a queue costs only a few dry runs', () => {
+  const cluster = new SmallCluster().lead(1);
+  const [holder, waiter, monitor] = [1, 1, 1].map((id) => cluster.node(id).open());
+  holder?.say('KLOCK a holder 60000');
+  waiter?.say(waits.KLOCK('waiter'));
+  cluster.run(100);
+  const wouldAcquire = vi.spyOn(DryRun.prototype, 'wouldAcquire');
+  onTestFinished(() => wouldAcquire.mockRestore());
+  monitor?.say('MULTI');
+  for (let count = 0; count < 100; count += 1) monitor?.run('EVAL', 'return 1', '1', 'a');
+  monitor?.say('EXEC');
+  cluster.run(100);
+  expect(wouldAcquire).toHaveBeenCalledTimes(limits.dryRunCountMax);
 });
