@@ -246,7 +246,7 @@ function describePrefixes(): void {
           var address = new HostAndPort("127.0.0.1", Integer.parseInt(args[0]));
           var locks = RedisClient.builder().hostAndPort(address)
               .keyPreProcessor(new PrefixedKeyArgumentPreProcessor("shop:")).build();
-          ${blocksOf('use/clients.md', 'Java', 'java')[0]}
+          ${blocksOf('use/clients.md', 'Java', 'java')[1]}
           locks.close();
         }
         static void writeReport(long token) {}
