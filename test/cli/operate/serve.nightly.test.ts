@@ -330,7 +330,7 @@ describe('the other subcommands', () => {
     const help = (await fencepost(['serve', '--help'])).stdout;
     const [common = '', advanced] = help.split('Advanced options:');
     expect(common).toContain('FENCEPOST_PORT');
-    expect(common.match(/^ {2}--/gm)).toHaveLength(12);
+    expect(common.match(/^ {2}--(?!help)/gm)).toHaveLength(12);
     expect(advanced).toContain('--partitions');
   });
 
