@@ -85,7 +85,8 @@ describe('negative control:', () => {
     };
     begin(first);
     if (!hasRoom) checker.refused(['KLOCK', 'job', first ?? '']);
-    checker.observe([{ work: { args: ['KLOCK', 'job', first] } } as never]);
+    const request = { work: { args: ['KLOCK', 'job', first] }, ticket: { term: 1 } };
+    checker.observe([request as never], 1);
     begin(second);
     for (let at = 0; at < count; at += 1) checker.sent(['KLOCK', 'job', second ?? '']);
     checker.granted('job', `app-1:${second}`);

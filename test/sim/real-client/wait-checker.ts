@@ -124,8 +124,8 @@ export class WaitChecker {
     if (wait !== undefined && wait.queued === undefined) wait.sentCount += 1;
   }
 
-  /** Records the queue of a leader between two events. */
-  observe(waiting: readonly Pick<WaitingRequest, 'work'>[]): void {
+  /** Records the queue of the leader of a term between two events. */
+  observe(waiting: readonly Pick<WaitingRequest, 'work' | 'ticket'>[], term: number): void {
     for (const request of waiting) {
       if (this.#seen.has(request)) continue;
       this.#seen.add(request);
@@ -133,7 +133,11 @@ export class WaitChecker {
       if (wait === undefined || wait.queued !== undefined) continue;
       this.#order += 1;
       this.queuedCount += 1;
-      wait.queued = { order: this.#order, cluster: this.#options.describeCluster() };
+      // An earlier leader may have parked it in the very event in which it gave up its queue.
+      wait.queued =
+        request.ticket.term < term
+          ? { order: wait.began, cluster: undefined }
+          : { order: this.#order, cluster: this.#options.describeCluster() };
     }
   }
 

@@ -297,7 +297,7 @@ export class World {
           wasFlawlessSince: (sinceMicros) => this.health.wasFlawlessSince(sinceMicros),
         });
         if (partition.raft.transferring) this.health.handoverAtMicros = this.scheduler.nowMicros;
-        this.applications?.waits.observe(waiting);
+        this.applications?.waits.observe(waiting, partition.raft.term);
         this.#trace?.look(nodeId, partition);
         check(partition.waitingCount <= countMax, 'queues stay within their limits', () => {
           return `${partition.waitingCount} outcomes wait in partition ${partition.id}`;
