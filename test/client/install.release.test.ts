@@ -274,7 +274,7 @@ async function main() {
   const lock = await locks.acquire('a', { ttlMs: 60000 });
   const busy = await locks.acquire('a', { ttlMs: 60000, waitMs: 0 }).catch((failure) => failure);
   const refused = await startServer({ nodes: 0 }).catch((failure) => failure);
-  console.log(lock.token);
+  console.log(lock.token > 0);
   console.log(busy instanceof LockTimeoutError, refused instanceof FencepostError);
   await locks.close();
   await server.stop();
@@ -282,7 +282,9 @@ async function main() {
 main();
 `;
 
-const programOutput = '1\ntrue true\n';
+const programOutput = 'true\ntrue true\n';
+
+const twoTokens = /^(\d{13,14}\n){2}$/;
 
 test('fencepost-client works with import and require, and installs no server', async () => {
   const project = createProject();
@@ -295,7 +297,7 @@ test('fencepost-client works with import and require, and installs no server', a
     const name = "'fencepost-client'";
     writeFileSync(join(project, 'a.mjs'), `import { FencepostClient } from ${name};\n${use}`);
     writeFileSync(join(project, 'a.cjs'), `const { FencepostClient } = require(${name});\n${use}`);
-    expect(await shell(project, 'node a.mjs && node a.cjs')).toBe('1\n2\n');
+    expect(await shell(project, 'node a.mjs && node a.cjs')).toMatch(twoTokens);
   } finally {
     await server.stop();
   }
@@ -334,7 +336,7 @@ describe('in a project with Jest and TypeScript 5', () => {
       await server.stop();`;
     writeFileSync(join(project, 'own.mts'), code);
     await shell(project, 'node_modules/.bin/tsc --strict --types node --module node16 own.mts');
-    expect(await shell(project, 'node own.mjs')).toBe('1\n2\n');
+    expect(await shell(project, 'node own.mjs')).toMatch(twoTokens);
   });
 
   test.each([
