@@ -41,16 +41,17 @@ export function findException(
 }
 
 /**
- * Returns whether the last request through a node is an extension that may have found the owner's
- * write lock. It then votes for that, even if a separate server would have only the read lock.
+ * Returns whether the last request through a node is an extension that has found the owner's write
+ * lock. It then votes for that, even if a separate server would have only the read lock.
  */
 export function extendsWriteLock(owner: Owner, nodeId: number): boolean {
   const last = owner.through(nodeId).findLast(mayHaveWritten);
   if (last?.intent.op !== 'extend') return false;
-  return nodesOf(owner.deliveries).some((otherId) => {
-    const { latestMs, mayBeAlone } = copyOf(owner.through(otherId), 0, last);
-    return mayBeAlone && latestMs > last.readMs;
+  const earlier = owner.deliveries.filter((each) => mayAcquire(each) && each.readAt < last.doneAt);
+  const writers = nodesOf(earlier).filter((otherId) => {
+    return earlier.findLast(({ wire }) => wire.nodeId === otherId)?.intent.isShared !== true;
   });
+  return 2 * writers.length > nodesOf(earlier).length;
 }
 
 /** Returns the name of the case in which a request that one server accepts is refused. */
