@@ -41,7 +41,7 @@ interface Reading {
   readonly ticksLeft: number;
 }
 
-/** The last long pause. It is `ending` until the next tick, which dates its end. */
+/** The last long pause. It is `ending` until requests may run, because its settling delays too. */
 type LongPause =
   | { readonly kind: 'none' }
   | { readonly kind: 'ending' }
@@ -81,12 +81,13 @@ export class Pauses {
     const previousMicros = this.#awakeMicros;
     this.#notePause(nowMicros);
     this.#awakeMicros = nowMicros;
-    if (this.#longPause.kind === 'ending') this.#longPause = { kind: 'over', endMs: nowMs };
     if (this.#settling.kind === 'settled') return;
     const next = afterTick(this.#settling, times);
     this.#settling = next;
     if (next.kind === 'settled') this.#admittedMicros = nowMicros;
     else if (takesTooLong(next, nowMs)) this.#admittedMicros = previousMicros;
+    else return;
+    if (this.#longPause.kind === 'ending') this.#longPause = { kind: 'over', endMs: nowMs };
   }
 
   /**

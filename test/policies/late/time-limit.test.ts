@@ -1,6 +1,7 @@
 import { describe, expect, test } from 'vitest';
 import { limits } from '../../../src/base/limits.ts';
-import { plainReply } from '../../harness/small-client.ts';
+import { type Answer, plainReply } from '../../harness/small-client.ts';
+import { SmallCluster } from '../../harness/small-cluster.ts';
 import { LATE, setNx, start } from './delays.ts';
 
 /* A client sends a release through a delayed node, and leaves its connection open. */
@@ -44,6 +45,31 @@ test.each([950, 1_000, 1_050, 1_500])(
     expect(ask('GET k')).toBe('a');
   },
 );
+
+test('a release that arrives after a pause is late if the settling keeps it for a second', () => {
+  const { cluster, ask } = start();
+  const node = cluster.node(3);
+  const client = node.open();
+  cluster.run(100).freeze(3);
+  cluster.run(2_000);
+  for (const id of [1, 2]) cluster.link(id, 3).packets.length = 0;
+  // In each pass, the node ticks, reads its peers, and accepts one connection of its backlog.
+  let released: Answer | undefined;
+  for (let pass = 0; pass < 24; pass += 1) {
+    cluster.run(50);
+    node.runPass(() => {
+      node.tick();
+      node.open();
+      for (const id of [1, 2]) while (SmallCluster.prototype.deliver.call(cluster, id, 3));
+      if (pass === 3) released = client.run('DEL', 'k');
+    });
+  }
+  expect(released?.isDone).toBe(false);
+  expect(ask(setNx)).toBe('OK');
+  cluster.resume(3, () => undefined);
+  cluster.run(1_000);
+  expect([released && plainReply(released), ask('GET k')]).toEqual([LATE, 'a']);
+});
 
 test('a node that has no leader for 3.5 s gives no error, even just after a pause', () => {
   const { cluster, ask } = start();
