@@ -165,6 +165,8 @@ export class Engine {
     while (this.#driveAgain && !this.#stopped) {
       this.#driveAgain = false;
       this.#driveOnce(mayWrite && this.#mayWrite());
+      // The replies of a commit leave before its announcement, which wakes every follower.
+      if (this.#driveAgain && !this.#stopped) this.#options.flush();
     }
     this.#driving = false;
     if (!this.#stopped) this.#options.flush();

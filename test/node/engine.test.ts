@@ -28,9 +28,10 @@ const from = replicaOf(2, 1);
 const accepted = { kind: 'append-accepted' } as Message;
 const entries = { kind: 'append-entries' } as Message;
 
-/** An engine with one group that has output after every message. */
-function engineOfOne() {
+/** An engine with one group that has output after every message, and may announce one commit. */
+function engineOfOne(announcements: object[] = []) {
   const events: string[] = [];
+  const messages: object[] = [];
   let hasOutput = false;
   const raft = {
     self,
@@ -46,21 +47,24 @@ function engineOfOne() {
     },
     takeOutput: () => {
       hasOutput = false;
-      return { hardState: undefined, entries: [], messages: [] };
+      return { hardState: undefined, entries: [], messages: messages.splice(0) };
     },
   };
   const partition = {
     id: 0,
     raft,
     noteAppended: () => undefined,
-    advance: () => events.push('advance'),
+    advance: () => {
+      events.push('advance');
+      hasOutput = messages.push(...announcements.splice(0)) > 0;
+    },
     endTurn: () => events.push('propose'),
   };
   const engine = new Engine({
     // The engine uses only these properties of a group.
     partitions: [partition as unknown as Partition],
     store: { append: () => undefined },
-    send: () => undefined,
+    send: () => events.push('send'),
     flush: () => events.push('flush'),
     onOutput: () => undefined,
     onProgress: () => undefined,
@@ -68,8 +72,8 @@ function engineOfOne() {
     tickMs: 50,
     heartbeatTicks: 3,
   });
-  const receive = (...messages: readonly Message[]): void => {
-    for (const message of messages) {
+  const receive = (...frame: readonly Message[]): void => {
+    for (const message of frame) {
       engine.receive({ kind: 'raft', partition: 0, from, to: self, message });
     }
     engine.endFrame();
@@ -85,6 +89,12 @@ test('a confirmed reply is sent before the turn ends, without a proposal', () =>
   engine.endFrame();
   engine.endTurn();
   expect(events).toEqual(['propose', 'flush']);
+});
+
+test('the replies of a commit leave before its announcement', () => {
+  const { events, receive } = engineOfOne([{ to: from, message: { kind: 'heartbeat' } }]);
+  receive(accepted);
+  expect(events.slice(1)).toEqual(['advance', 'flush', 'send', 'advance', 'flush']);
 });
 
 test('appended entries wait for the end of the turn, so that several frames share one sync', () => {
