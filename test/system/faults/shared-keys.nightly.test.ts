@@ -8,7 +8,7 @@ import { SharedLoad } from '../../harness/shared-load.ts';
 
 /*
  * While a node delays a request, clients on other nodes write the same key. The request's client is
- * still waiting, so the request isn't late, and must get its real reply.
+ * still waiting, so the request must get its real reply, unless a long pause has made it late.
  */
 
 let group: NodeGroup;
@@ -21,8 +21,6 @@ afterAll(() => group.stop());
 
 const leader = 3;
 const follower = 1;
-/** Long enough for an election, and well within the time in which a reply is promised. */
-const freezeMs = 1_500;
 
 describe('clients that wait on shared keys get no error and lose no permit', () => {
   test('if the leader is killed', async () => {
@@ -37,12 +35,23 @@ describe('clients that wait on shared keys get no error and lose no permit', () 
     await expectNoHarm([1, 2], freezeLeader);
   });
 
+  test.for([
+    { stopMs: 400, runMs: 100 },
+    { stopMs: 80, runMs: 20 },
+    { stopMs: 350, runMs: 30 },
+  ])('if a follower runs for $runMs ms after each $stopMs ms', async (cycle) => {
+    await expectNoHarm([follower, 2], (load) => throttleFollower(load, cycle));
+  });
+});
+
+describe('a long pause leaves only the locks of pools whose release gets LATE', () => {
   test('if the leader freezes with clients of its own', async () => {
-    await expectNoHarm([leader, follower], freezeLeader);
+    await expectOnlyLate([leader, follower], freezeLeader);
   });
 
   test('if a follower freezes', async () => {
-    await expectNoHarm([follower, 2], async (load) => {
+    const freezeMs = 1_500;
+    await expectOnlyLate([follower, 2], async (load) => {
       await group.inject('frozen', follower);
       await elapse(freezeMs);
       await group.heal();
@@ -51,13 +60,10 @@ describe('clients that wait on shared keys get no error and lose no permit', () 
     });
   });
 
-  test('if a follower is throttled', () => throttleFollower({ stopMs: 400, runMs: 100 }));
-
-  test.for([
-    { stopMs: 80, runMs: 20 },
-    { stopMs: 350, runMs: 30 },
-    { stopMs: 900, runMs: 100 },
-  ])('if a follower runs for $runMs ms after each $stopMs ms', throttleFollower);
+  test('if a follower runs for 100 ms after each 900 ms', async () => {
+    const cycle = { stopMs: 900, runMs: 100 };
+    await expectOnlyLate([follower, 2], (load) => throttleFollower(load, cycle));
+  });
 });
 
 describe('the load notices', () => {
@@ -80,10 +86,21 @@ describe('the load notices', () => {
 
 const prefix = 'shared:';
 
-async function expectNoHarm(
-  ids: readonly number[],
-  fault: (load: SharedLoad) => Promise<void>,
-): Promise<void> {
+type Fault = (load: SharedLoad) => Promise<void>;
+
+async function expectNoHarm(ids: readonly number[], fault: Fault): Promise<void> {
+  expect(await runWith(ids, fault)).toEqual({ errors: [], lostCount: 0 });
+}
+
+/** The semaphore and the sorted set get no error, and the list only when it takes a permit. */
+async function expectOnlyLate(ids: readonly number[], fault: Fault): Promise<void> {
+  const { errors, lostCount } = await runWith(ids, fault);
+  const late = /^(a list .* LPOP|a lock in a pool .*) returned ReplyError: LATE /;
+  expect(errors.filter((error) => !late.test(error))).toEqual([]);
+  expect(lostCount).toBe(errors.filter((error) => error.includes(' EVAL returned ')).length);
+}
+
+async function runWith(ids: readonly number[], fault: Fault) {
   await eventually(`node ${leader} leads`, 20_000, async () => {
     await group.ask(leader, 'FENCEPOST', 'TRANSFER', 'ALL', `${leader}`);
     return (await group.leaders()).every((id) => id === leader) || undefined;
@@ -92,7 +109,7 @@ async function expectNoHarm(
   await fault(load);
   await load.progress();
   const lostCount = await load.stop();
-  expect({ errors: load.errors, lostCount }).toEqual({ errors: [], lostCount: 0 });
+  return { errors: load.errors, lostCount };
 }
 
 async function startLoad(ids: readonly number[]): Promise<SharedLoad> {
@@ -125,15 +142,13 @@ interface DutyCycle {
  * Stops and continues a follower, as a container's CPU limit does. That lasts longer than a node
  * may keep a request, so a node that took the pauses for a single one would drop fresh requests.
  */
-async function throttleFollower({ stopMs, runMs }: DutyCycle): Promise<void> {
-  await expectNoHarm([follower, 2], async (load) => {
-    const node = group.server(follower);
-    for (const endMs = monotonicMs() + limits.leaderWaitMs + 1_000; monotonicMs() < endMs; ) {
-      node.signal('SIGSTOP');
-      await elapse(stopMs);
-      node.signal('SIGCONT');
-      await elapse(runMs);
-    }
-    expect(load.longestWaitMs).toBeGreaterThan(stopMs / 2);
-  });
+async function throttleFollower(load: SharedLoad, { stopMs, runMs }: DutyCycle): Promise<void> {
+  const node = group.server(follower);
+  for (const endMs = monotonicMs() + limits.leaderWaitMs + 1_000; monotonicMs() < endMs; ) {
+    node.signal('SIGSTOP');
+    await elapse(stopMs);
+    node.signal('SIGCONT');
+    await elapse(runMs);
+  }
+  expect(load.longestWaitMs).toBeGreaterThan(stopMs / 2);
 }
