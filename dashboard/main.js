@@ -8,7 +8,7 @@ import {
   shownDb,
 } from './address.js';
 import { Attention } from './attention.js';
-import { healthOf, Nodes, Warnings } from './cluster.js';
+import { healthOf, Nodes, readCluster, Warnings } from './cluster.js';
 import { DatabaseSelector } from './databases.js';
 import { Feed, findGeneralError, isForbidden, login, request } from './feed.js';
 import { Findings } from './findings.js';
@@ -91,10 +91,7 @@ class Dashboard extends Component {
     },
   );
   /** @type {Feed<import('./cluster.js').Cluster>} */
-  #cluster = new Feed(
-    () => request('v1/cluster', { db: 0 }),
-    () => this.setState({}),
-  );
+  #cluster = new Feed(readCluster, () => this.setState({}));
   /** @type {readonly import('./numbers.js').Sample[]} */
   #samples = [];
   #stats = new Feed(
