@@ -1,14 +1,7 @@
 import { afterAll, beforeAll, describe, expect, onTestFinished, test } from 'vitest';
 import { parse } from 'yaml';
-import { fencepostVersion } from '../../../src/telemetry/version.ts';
-import { blocksOf, blockWith, oldBlocksOf } from '../../harness/manual.ts';
+import { blocksOf, blockWith } from '../../harness/manual.ts';
 import { repositoryFolder } from '../../harness/product.ts';
-import {
-  buildRelease,
-  lacksRelease,
-  lastRelease,
-  lastReleaseVersion,
-} from '../../harness/release-build.ts';
 import { Site } from '../../harness/site.ts';
 
 /* Pastes docs/operate/production.md, and checks what its installers and the other guides refuse. */
@@ -131,49 +124,3 @@ test.skipIf(!isLinux)('a cluster of one gets two more nodes', slow, async () => 
   await site.install(blocksOf(1).join(''));
   expect(await site.asAdmin(untilOk)).toContain(' 1/2/3\n');
 });
-
-test.skipIf(!isLinux || lacksRelease(lastRelease))(
-  'the guide upgrades the last release, leads back with its installers, and upgrades again',
-  slow,
-  async () => {
-    const site = await Site.create();
-    onTestFinished(() => site.remove());
-    const old = await buildRelease(lastRelease);
-    site.writeArchive(old, lastReleaseVersion);
-    await setUpWithLastRelease(site, old);
-    const hold = () => site.asAdmin('fencepost call KLOCK kept me 3600000');
-    const token = await hold();
-    const guide = [2, 3, 4, 5].flatMap((step) => blocksOf(step, 'upgrade')).join('');
-    for (const [commands, build, version] of [
-      [guide, repositoryFolder(), fencepostVersion],
-      [withOldCommand(guide), old, lastReleaseVersion],
-      [guide, repositoryFolder(), fencepostVersion],
-    ] as const) {
-      site.writeArchive(build, version);
-      await site.asAdmin(untilOk);
-      expect(await site.paste(commands)).toContain('matches this folder');
-      await expectVersion(site, version);
-      expect(await hold()).toBe(token);
-    }
-  },
-);
-
-/** Creates a cluster with the last release's command, by its own production guide. */
-async function setUpWithLastRelease(site: Site, build: string): Promise<void> {
-  await site.paste(`mkdir old; cp -r ${build}/bin ${build}/dist ${build}/package.json old
-    ln -s '${repositoryFolder()}/node_modules' old
-    git -C '${repositoryFolder()}' archive ${lastRelease} deploy | tar -x -C old`);
-  for (const step of ['1. ', '2. ', '3. ']) {
-    await site.paste(withOldCommand(oldBlocksOf(step, 'production').join('')));
-  }
-}
-
-function withOldCommand(commands: string): string {
-  return commands.replace(/^fencepost /gm, 'node old/bin/fencepost.js ');
-}
-
-async function expectVersion(site: Site, version: string): Promise<void> {
-  const lines = async () => (await site.asAdmin(untilOk)).split('\n');
-  const nodes = async () => (await lines()).filter((line) => line.endsWith(` ${version}`));
-  await expect.poll(nodes).toHaveLength(3);
-}

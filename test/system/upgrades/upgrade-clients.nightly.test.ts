@@ -1,10 +1,7 @@
-import { join } from 'node:path';
-import { pathToFileURL } from 'node:url';
+import { Redis } from 'ioredis';
 import { expect, onTestFinished, test } from 'vitest';
-import { FencepostClient } from '../../../src/index.ts';
 import { fencepostVersion } from '../../../src/telemetry/version.ts';
-import { CriticalSection } from '../../checker/critical-section.ts';
-import { elapse } from '../../harness/elapse.ts';
+import { blocksOf, oldBlocksOf } from '../../harness/manual.ts';
 import { NodeGroup } from '../../harness/node-group.ts';
 import { repositoryFolder } from '../../harness/product.ts';
 import {
@@ -13,120 +10,144 @@ import {
   lastRelease,
   lastReleaseVersion,
 } from '../../harness/release-build.ts';
+import { Site } from '../../harness/site.ts';
+import { Callers } from './callers.ts';
 
-/** No lease expires during the test, so a lock that is left behind stops all its waiters. */
-const patient = { ttlMs: 600_000, waitMs: 600_000 };
-const names = ['a', 'b', 'c'];
-const callersPerName = 10;
+/* Old and new clients share the same locks while the nodes change their version one by one. */
+
+const slow = { timeout: 1_800_000 };
+const ids = [1, 2, 3];
+const untilOk = 'fencepost cluster status --wait';
 
 test.skipIf(lacksRelease(lastRelease))(
-  'old and new clients share the same locks while their cluster is upgraded',
-  { timeout: 900_000 },
+  'a cluster with default settings is upgraded under load, and goes back',
+  slow,
   async () => {
-    const build = await buildRelease(lastRelease);
-    const group = await NodeGroup.start({ build, partitionCount: 2 });
+    const old = await buildRelease(lastRelease);
+    const group = await NodeGroup.start({ build: old, partitionCount: 1 });
     onTestFinished(() => group.stop());
-    const old = await import(pathToFileURL(join(build, 'dist/client/client.js')).href);
-    expect(old.FencepostClient).not.toBe(FencepostClient);
-    const load = new Callers();
-    onTestFinished(() => load.close());
-    for (const first of group.ids) {
-      const ids = [first, ...group.ids.filter((id) => id !== first)];
-      const options = {
-        nodes: ids.map((id) => `127.0.0.1:${group.portOf(id)}`),
-        timeoutMs: 30_000,
-      };
-      load.add(`old ${first}`, new old.FencepostClient(options));
-      load.add(`new ${first}`, new FencepostClient(options));
-    }
-    await load.progress();
+    const nodes = ids.map((id) => ({ host: '127.0.0.1', port: group.portOf(id) }));
+    const callers = await Callers.start(old, { nodes });
+    const cluster = new ChangingCluster(callers, (id, ...args) => group.ask(id, ...args));
+    await cluster.check();
 
-    group.useBuild(repositoryFolder());
-    for (const id of group.ids) {
-      expect(await versionOf(group, id)).toBe(lastReleaseVersion);
-      expect(await load.countWaiters()).toBeGreaterThan(callersPerName);
-      await group.end(id, 'SIGTERM');
-      await load.progress();
-      await group.start(id);
-      await expect.poll(async () => (await group.runClusterCommand(id, 'status')).code).toBe(0);
-      expect(await versionOf(group, id)).toBe(fencepostVersion);
-      // A new leader serves the other nodes, and then the other way round.
-      for (const leader of [id, (id % 3) + 1]) {
-        await expect
-          .poll(() => group.ask(id, 'FENCEPOST', 'TRANSFER', 'ALL', `${leader}`))
-          .toBe('OK');
-        await load.progress();
+    for (const [build, version] of [
+      [repositoryFolder(), fencepostVersion],
+      [old, lastReleaseVersion],
+    ] as const) {
+      group.useBuild(build);
+      for (const id of ids) {
+        await group.end(id, 'SIGTERM');
+        await callers.progress();
+        await group.start(id);
+        await expect.poll(async () => (await group.runClusterCommand(id, 'status')).code).toBe(0);
+        await cluster.checkChanged(id, version);
       }
     }
-
-    await load.finish();
-    expect(load.problems).toEqual([]);
-    await expect.poll(() => group.ask(1, 'KEYS', '*')).toEqual([]);
+    await cluster.finish();
   },
 );
 
-async function versionOf(group: NodeGroup, id: number): Promise<string | undefined> {
-  return /^fencepost_version:(\S+)/m.exec(String(await group.ask(id, 'INFO')))?.[1];
-}
+test.skipIf(process.platform !== 'linux' || lacksRelease(lastRelease))(
+  'the guide upgrades a cluster from `cluster setup` under load, leads back, and upgrades again',
+  slow,
+  async () => {
+    const site = await Site.create();
+    onTestFinished(() => site.remove());
+    const old = await buildRelease(lastRelease);
+    await setUpWithLastRelease(site, old);
+    const addressOf = (id: number) => ({ host: site.addressOf(id), port: 7379 });
+    const loginOf = (username: string) => ({
+      username,
+      password: site.read(`${username}.password`).trim(),
+      tls: { ca: site.read('ca.crt') },
+    });
+    const callers = await Callers.start(old, { nodes: ids.map(addressOf), login: loginOf('app') });
+    const cluster = new ChangingCluster(callers, async (id, command, ...args) => {
+      const redis = new Redis({ ...addressOf(id), ...loginOf('admin') });
+      return await redis.call(command, ...args).finally(() => redis.disconnect());
+    });
+    await cluster.check();
 
-/** Each client has several callers for each lock, which take it in turns. */
-class Callers {
-  readonly #clients: FencepostClient[] = [];
-  readonly #sections = names.map((name) => ({ name, section: new CriticalSection() }));
-  readonly #failures: string[] = [];
-  readonly #loops: Promise<void>[] = [];
-  readonly #callers: string[] = [];
-  readonly #served = new Set<string>();
-  #isFinished = false;
-
-  get problems(): readonly string[] {
-    return [...this.#failures, ...this.#sections.flatMap(({ section }) => section.violations)];
-  }
-
-  add(label: string, client: FencepostClient): void {
-    this.#clients.push(client);
-    for (const { name, section } of this.#sections) {
-      for (let at = 0; at < callersPerName; at += 1) {
-        const caller = `${label}, ${name} ${at}`;
-        this.#callers.push(caller);
-        const work = async ({ token }: { token: number }) => {
-          section.enter(caller, token);
-          await elapse(1);
-          section.leave(caller);
-          this.#served.add(caller);
-        };
-        this.#loops.push(this.#repeat(caller, () => client.using(name, patient, work)));
+    const step = (number: number) => blocksOf(number, 'upgrade').join('');
+    const installs = [step(3), ...step(4).trim().split(' &&\n')];
+    for (const [build, version] of [
+      [repositoryFolder(), fencepostVersion],
+      [old, lastReleaseVersion],
+      [repositoryFolder(), fencepostVersion],
+    ] as const) {
+      const paste = (commands: string) =>
+        site.asAdmin(build === old ? withOldCommand(commands) : commands);
+      site.writeArchive(build, version);
+      await site.asAdmin(untilOk);
+      await paste(step(2));
+      for (const [at, commands] of installs.entries()) {
+        await paste(commands);
+        await cluster.checkChanged(at + 1, version);
       }
+      expect(await paste(step(5))).toContain('matches this folder');
+      await expectStatusToShow(site, version);
     }
+    await cluster.finish();
+  },
+);
+
+/** Sends a command to one node, and returns the reply. */
+type Ask = (id: number, command: string, ...args: string[]) => Promise<unknown>;
+
+/** Knows which version each node should run. */
+class ChangingCluster {
+  readonly #versions = ids.map(() => lastReleaseVersion);
+  readonly #callers: Callers;
+  readonly #ask: Ask;
+
+  constructor(callers: Callers, ask: Ask) {
+    expect(fencepostVersion, 'INFO must distinguish the builds').not.toBe(lastReleaseVersion);
+    this.#callers = callers;
+    this.#ask = ask;
   }
 
-  /** Waits until every caller has had its lock again. */
-  async progress(): Promise<void> {
-    this.#served.clear();
-    const state = () => [...this.problems, ...this.#callers.filter((it) => !this.#served.has(it))];
-    await expect.poll(state, { timeout: 60_000 }).toEqual([]);
+  async check(): Promise<void> {
+    const infos = await Promise.all(ids.map((id) => this.#ask(id, 'INFO')));
+    const versions = infos.map((info) => /^fencepost_version:(\S+)/m.exec(String(info))?.[1]);
+    expect(versions).toEqual(this.#versions);
   }
 
-  async countWaiters(): Promise<number> {
-    const locks = await Promise.all(names.map((name) => this.#clients[1]?.get(name)));
-    return locks.reduce((sum, lock) => sum + (lock?.waiters ?? 0), 0);
+  /** The changed node leads the others, and then the other way round. */
+  async checkChanged(id: number, version: string): Promise<void> {
+    this.#versions[id - 1] = version;
+    await this.check();
+    for (const leader of [id, (id % ids.length) + 1]) {
+      await expect
+        .poll(() => this.#ask(id, 'FENCEPOST', 'TRANSFER', 'ALL', `${leader}`))
+        .toBe('OK');
+      await this.#callers.progress();
+    }
   }
 
   async finish(): Promise<void> {
-    this.#isFinished = true;
-    await Promise.all(this.#loops);
+    await this.#callers.finish();
+    await expect.poll(() => this.#ask(1, 'KEYS', '*')).toEqual([]);
   }
+}
 
-  async close(): Promise<void> {
-    this.#isFinished = true;
-    await Promise.all(this.#clients.map((client) => client.close()));
+/** Creates a cluster with the last release's command, by its own production guide. */
+async function setUpWithLastRelease(site: Site, build: string): Promise<void> {
+  site.writeArchive(build, lastReleaseVersion);
+  await site.paste(`mkdir old; cp -r ${build}/bin ${build}/dist ${build}/package.json old
+    ln -s '${repositoryFolder()}/node_modules' old
+    git -C '${repositoryFolder()}' archive ${lastRelease} deploy | tar -x -C old`);
+  for (const step of ['1. ', '2. ', '3. ']) {
+    await site.paste(withOldCommand(oldBlocksOf(step, 'production').join('')));
   }
+}
 
-  async #repeat(caller: string, takeTurn: () => Promise<void>): Promise<void> {
-    try {
-      while (!this.#isFinished) await takeTurn();
-    } catch (failure) {
-      this.#failures.push(`${caller}: ${failure}`);
-    }
-  }
+function withOldCommand(commands: string): string {
+  return commands.replace(/^fencepost /gm, 'node old/bin/fencepost.js ');
+}
+
+async function expectStatusToShow(site: Site, version: string): Promise<void> {
+  const lines = async () => (await site.asAdmin(untilOk)).split('\n');
+  const nodes = async () => (await lines()).filter((line) => line.endsWith(` ${version}`));
+  await expect.poll(nodes).toHaveLength(ids.length);
 }
