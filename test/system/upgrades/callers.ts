@@ -32,6 +32,13 @@ const locks = [
 
 const pollMs = 200;
 
+type ClientKind = 'old' | 'new' | 'plain';
+
+interface Turn {
+  readonly kind: ClientKind;
+  readonly caller: string;
+}
+
 /**
  * Clients of the last release and of this build, and plain `SET NX` through ioredis, which take the
  * same locks in turns. Each `FencepostClient` also holds one lock throughout, and extends it.
@@ -45,6 +52,7 @@ export class Callers {
   readonly #loops: Promise<void>[] = [];
   readonly #callers: string[] = [];
   readonly #served = new Set<string>();
+  readonly #turnCounts = { old: 0, new: 0, plain: 0 };
   readonly #inRounds = new Set<string>();
   /** The callers that have had their turn in this round. */
   readonly #resting = new Set<string>();
@@ -60,9 +68,9 @@ export class Callers {
       const order = [...nodes.slice(first), ...nodes.slice(0, first)];
       const addresses = order.map(({ host, port }) => `${host}:${port}`);
       const options = { nodes: addresses, timeoutMs: 30_000, ...login };
-      await callers.#addClient(`old ${first}`, new old.FencepostClient(options));
-      await callers.#addClient(`new ${first}`, new FencepostClient(options));
-      callers.#addPoller(`plain ${first}`, connectAsInManual(order, login));
+      await callers.#addClient('old', first, new old.FencepostClient(options));
+      await callers.#addClient('new', first, new FencepostClient(options));
+      callers.#addPoller(first, connectAsInManual(order, login));
     }
     await callers.progress();
     return callers;
@@ -90,6 +98,7 @@ export class Callers {
   async finish(): Promise<void> {
     this.#isFinished = true;
     await Promise.all(this.#loops);
+    console.log('locks taken by each kind of client:', this.#turnCounts);
     expect(this.#problems).toEqual([]);
     for (const lock of this.#kept) expect(await lock.release(), lock.name).toBe(true);
   }
@@ -98,7 +107,8 @@ export class Callers {
     return [...this.#failures, ...this.#locks.flatMap(({ section }) => section.violations)];
   }
 
-  async #addClient(label: string, client: FencepostClient): Promise<void> {
+  async #addClient(kind: ClientKind, number: number, client: FencepostClient): Promise<void> {
+    const label = `${kind} ${number}`;
     this.#clients.push(client);
     this.#kept.push(await client.acquire(`kept by ${label}`, { ttlMs: 30_000 }));
     for (const { name, callerCount, hasRounds, section } of this.#locks) {
@@ -107,13 +117,13 @@ export class Callers {
         this.#callers.push(caller);
         if (hasRounds) this.#inRounds.add(caller);
         this.#repeat(caller, 0, () =>
-          client.using(name, patient, ({ token }) => this.#work(section, caller, token)),
+          client.using(name, patient, ({ token }) => this.#work(section, { kind, caller }, token)),
         );
       }
     }
   }
 
-  #addPoller(label: string, redis: Redis): void {
+  #addPoller(number: number, redis: Redis): void {
     this.#connections.push(redis);
     let closeCount = 0;
     redis.on('close', () => closeCount++);
@@ -125,7 +135,7 @@ export class Callers {
       return { reply, mayBeRepeated: closeCount > before };
     };
     for (const { name, hasRounds, section } of this.#locks) {
-      const caller = `${label}, ${name}`;
+      const caller = `plain ${number}, ${name}`;
       if (hasRounds) {
         this.#callers.push(caller);
         this.#inRounds.add(caller);
@@ -140,19 +150,20 @@ export class Callers {
         }
         const [, holder, , token] = [await redis.call('KGET', name)].flat();
         expect(holder).toBe(owner);
-        await this.#work(section, caller, Number(token));
+        await this.#work(section, { kind: 'plain', caller }, Number(token));
         const released = await release();
         if (!released.mayBeRepeated) expect(released.reply).toBe(1);
       });
     }
   }
 
-  async #work(section: CriticalSection, caller: string, token: number): Promise<void> {
+  async #work(section: CriticalSection, { kind, caller }: Turn, token: number): Promise<void> {
     expect(token).toBeGreaterThan(0);
     section.enter(caller, token);
     await elapse(20);
     section.leave(caller);
     this.#served.add(caller);
+    this.#turnCounts[kind] += 1;
     if (this.#inRounds.has(caller)) this.#resting.add(caller);
     if (this.#resting.size === this.#inRounds.size) this.#resting.clear();
   }

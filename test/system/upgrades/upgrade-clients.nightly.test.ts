@@ -31,15 +31,16 @@ test.skipIf(lacksRelease(lastRelease))(
     const cluster = new ChangingCluster(callers, (id, ...args) => group.ask(id, ...args));
     await cluster.check();
 
-    for (const [build, version] of [
-      [repositoryFolder(), fencepostVersion],
-      [old, lastReleaseVersion],
+    for (const [build, version, flags] of [
+      [repositoryFolder(), fencepostVersion, []],
+      // The changelog's way back asks for this setting.
+      [old, lastReleaseVersion, ['--tokens-above', 'now']],
     ] as const) {
       group.useBuild(build);
       for (const id of ids) {
         await group.end(id, 'SIGTERM');
         await callers.progress();
-        await group.start(id);
+        await group.start(id, [...group.foundingFlags(id), ...flags]);
         await expect.poll(async () => (await group.runClusterCommand(id, 'status')).code).toBe(0);
         await cluster.checkChanged(id, version);
       }
