@@ -410,7 +410,9 @@ function drawClientFields(prng: Prng, { knobs }: Profile): ProfileFields {
     encodesMessages: false,
     knobs: {
       ...(prng.oneIn(2) && smallLimits),
-      shareCountMax: prng.pick([knobs.shareCountMax, 16]),
+      // The client sends at most this many extensions per round trip. With three, a batch of forty
+      // short leases would expire without any fault.
+      shareCountMax: Math.max(16, prng.pick([knobs.shareCountMax, 16])),
       checkpointRowCount: 400,
       batchRowCount: 400,
       checkpointLogBytes: 60_000,
