@@ -101,6 +101,25 @@ describe('negative control:', () => {
     expect(() => overtake(1, false)).not.toThrow();
   });
 
+  test('the first caller is queued last, unless an earlier copy may have got the lock', () => {
+    const grantFirst = (isRepeated: boolean) => {
+      const checker = new WaitChecker(waitOptions);
+      const uuids = ['1', '2'].map((digit) => `${digit.repeat(8)}-${digit.repeat(27)}`);
+      const commands = uuids.map((uuid) => ['KLOCK', 'job', uuid]);
+      for (const uuid of uuids) {
+        // On an open connection, the client sends its command during the call.
+        checker.sent(['KLOCK', 'job', uuid]);
+        checker.began({ caller: holder, names: ['job'], waitMs: 5_000, signal: undefined }, uuid);
+      }
+      if (isRepeated) checker.sent(commands[0] ?? []);
+      const queue = commands.reverse().map((args) => ({ work: { args }, ticket: { term: 1 } }));
+      checker.observe(queue as never, 1);
+      checker.granted('job', `app-1:${uuids[0]}`);
+    };
+    expect(() => grantFirst(false)).toThrow('keep their order');
+    expect(() => grantFirst(true)).not.toThrow();
+  });
+
   test('the doctor blames a lease that no caller has received', () => {
     const yes = () => true;
     const checker = new BlameChecker({

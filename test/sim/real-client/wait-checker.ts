@@ -61,7 +61,11 @@ export class WaitChecker {
   readonly #seen = new WeakSet<object>();
   readonly #silentUntilMicros = new Map<string, number>();
   #order = 0;
-  /** The last wait without room. A client may send its command before `began` is called. */
+  /**
+   * The last wait that was sent, and the last one without room. A client may send its command
+   * before `began` is called.
+   */
+  #sentUuid = '';
   #refusedUuid = '';
 
   constructor(options: WaitCheckerOptions) {
@@ -77,6 +81,7 @@ export class WaitChecker {
     const open: OpenWait = { ...wait, ...times, ...progress, uuid, state: 'waiting' };
     this.#open.set(wait, open);
     this.#byUuid.set(uuid, open);
+    if (uuid === this.#sentUuid) this.sent([uuid]);
     if (uuid === this.#refusedUuid) this.refused([uuid]);
   }
 
@@ -120,6 +125,7 @@ export class WaitChecker {
   }
 
   sent(acquisition: Words): void {
+    this.#sentUuid = findUuid(acquisition);
     const wait = this.#find(acquisition);
     if (wait !== undefined && wait.queued === undefined) wait.sentCount += 1;
   }
