@@ -410,9 +410,10 @@ function drawClientFields(prng: Prng, { knobs }: Profile): ProfileFields {
     encodesMessages: false,
     knobs: {
       ...(prng.oneIn(2) && smallLimits),
-      // The client sends at most this many extensions per round trip. With three, a batch of forty
-      // short leases would expire without any fault.
+      // These two limit the extensions per round trip. With the smallest values of the other runs,
+      // a batch of forty short leases would expire without any fault.
       shareCountMax: Math.max(16, prng.pick([knobs.shareCountMax, 16])),
+      sharedRequestCount: 8_192,
       checkpointRowCount: 400,
       batchRowCount: 400,
       checkpointLogBytes: 60_000,

@@ -51,6 +51,27 @@ describe('negative control:', () => {
     expect(() => checker.acquired(grantOf('b', 0))).toThrow('a signal aborts before');
   });
 
+  test.for([
+    ['is released', [1, undefined], true, true],
+    ['expires and is granted again, without a fault', [1, 2], true, true],
+    ['expires in a fault, and its second lease is taken back', [1, 2, undefined], false, false],
+  ] as const)("a working holder's lease %s", ([, [first, ...later], isCalm, isViolation]) => {
+    const checker = new HoldChecker({ ...holdOptions, wasFlawlessSince: () => isCalm });
+    let timeMs = 0;
+    const commit = (token: number | undefined) => {
+      if (token !== undefined) timeMs += 1_000;
+      const place = { db: 0, key: 'job' };
+      const lease = { ...place, type: 'string', value: 'a', token, expiresAtMs: timeMs + 1_000 };
+      const effect = token === undefined ? { kind: 'delete', ...place } : { kind: 'put', lease };
+      checker.committed([effect as never], timeMs, (ms) => 1_000 * ms);
+    };
+    commit(first);
+    checker.acquired(grantOf('a', 0));
+    const commitLater = () => later.forEach(commit);
+    if (isViolation) expect(commitLater).toThrow('until its work has stopped');
+    else expect(commitLater).not.toThrow();
+  });
+
   const waitOptions = {
     scheduler,
     excuses,
@@ -140,16 +161,29 @@ describe('negative control:', () => {
     ['a chosen owner, without a fault', 'a:chosen', 2_000_000, true],
     ['a release that the client has sent after the expiry', 'a', 2_000_000, false],
   ] as const)('the doctor blames %s', ([, owner, sentAtMicros, isCalm]) => {
+    const note = () => blame(owner, isCalm, { sentAtMicros, settledAtMicros: 3e6 });
+    expect(note).toThrow('the doctor blames only');
+  });
+
+  test('the doctor blames a release that was answered before the expiry, not with it', () => {
+    const note = (settledAtMicros: number) =>
+      blame('a', false, { sentAtMicros: 0, settledAtMicros });
+    expect(() => note(999_999)).toThrow('the doctor blames only');
+    expect(() => note(1_000_000)).not.toThrow();
+  });
+
+  /** Blames a holder that has stopped in time, and whose lease has expired after one second. */
+  function blame(owner: string, isCalm: boolean, times: object): void {
     const clock = { nowMicros: 0 };
     const calm = () => isCalm;
     const options = { scheduler: clock, excuses, wasFlawlessSince: calm, wasSparedSince: calm };
     const checker = new BlameChecker({ ...options, abortsDryRuns: false });
     const update = { token: 1, grant: 'w1' };
     checker.ending(grantOf(owner, 1) as never);
-    checker.sent({ args: ['KUNLOCK', 'job', owner], sentAtMicros, settledAtMicros: 3e6 } as never);
+    checker.sent({ args: ['KUNLOCK', 'job', owner], ...times } as never);
     clock.nowMicros = 1_000_000;
     checker.ended('job', { ...update, owner } as never, false);
     const note = { db: 0, key: 'job', update, finding: { isOverlap: true } };
-    expect(() => checker.noted(note as never)).toThrow('the doctor blames only');
-  });
+    checker.noted(note as never);
+  }
 });

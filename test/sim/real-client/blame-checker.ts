@@ -120,8 +120,9 @@ export class BlameChecker {
       this.#options.excuses.callersBlamedUnaware += 1;
       return;
     }
+    // One commit can both end the lease and answer the request.
     const wasInFlight = requests.some(({ sentAtMicros, settledAtMicros }) => {
-      return sentAtMicros < ended.atMicros && settledAtMicros > ended.atMicros;
+      return sentAtMicros < ended.atMicros && settledAtMicros >= ended.atMicros;
     });
     // The release of a chosen owner can't ask first, because it might then find a later lease.
     const mayBeSentLate = ended.owner.endsWith(':chosen') && heldUntilMicros !== undefined;

@@ -176,9 +176,12 @@ export class HoldChecker {
       for (const ended of missingIn(after, before)) {
         if (isForced) this.#forcedAtMicros.set(ended.owner, this.#scheduler.nowMicros);
         if (after.some(({ owner }) => isInTransit(owner))) this.#replacedOwners.add(ended.owner);
-        const hold = holds.find(({ lock }) => lock.owner === ended.owner);
-        if (hold?.state === 'held') this.#checkEnd(hold, timeMs >= ended.expiresAtMs);
         this.#events.ended(place, ended, isForced);
+      }
+      for (const hold of holds) {
+        const own = findLeaseOf(hold, before);
+        const hasEnded = own !== undefined && findLeaseOf(hold, after) === undefined;
+        if (hasEnded && hold.state === 'held') this.#checkEnd(hold, timeMs >= own.expiresAtMs);
       }
       for (const { owner } of missingIn(before, after)) this.#events.granted(place, owner);
       for (const hold of holds) this.#checkTrust(hold);
@@ -300,6 +303,14 @@ export interface HoldEvents {
   acquired(hold: Hold): void;
   ending(hold: Hold): void;
   released(hold: Hold): void;
+}
+
+/**
+ * After a hold's lease has expired, a delayed copy of its wait can get a second lease for the same
+ * owner. That one has a larger token, and the server takes it back if no caller reads the grant.
+ */
+function findLeaseOf({ lock }: Hold, leases: readonly OwnedHold[]): OwnedHold | undefined {
+  return leases.find(({ owner, token }) => owner === lock.owner && token <= lock.token);
 }
 
 function missingIn(
