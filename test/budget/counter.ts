@@ -17,6 +17,11 @@ const countsBlocks = process.argv[2] === 'blocks';
 
 /** Optimized code allocates much less, so bytes count only after V8 has compiled it. */
 const warmupCount = countsBlocks ? 1 : 12;
+/**
+ * A round on one node does little work, so V8 needs more of them. After 12, it is still compiling,
+ * and the count differs by 5 % between minor versions of Node.js.
+ */
+const singleNodeWarmupCount = countsBlocks ? 1 : 60;
 const roundCount = countsBlocks ? 1 : 5;
 
 const quietRunCount = countsBlocks ? 2 : 100;
@@ -48,7 +53,8 @@ process.stdout.write(JSON.stringify(counts));
 
 function count(plan: LoadPlan): Parts {
   const load = new Load(plan);
-  for (let round = 0; round < warmupCount; round += 1) load.runRound(measure);
+  const warmupRoundCount = plan.nodeCount === 1 ? singleNodeWarmupCount : warmupCount;
+  for (let round = 0; round < warmupRoundCount; round += 1) load.runRound(measure);
   const parts: Record<string, number> = {};
   for (let round = 0; round < roundCount; round += 1) {
     for (const [name, amount] of load.runRound(measure)) {
