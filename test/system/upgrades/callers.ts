@@ -21,8 +21,8 @@ export interface Access {
 const patient = { ttlMs: 600_000, waitMs: 600_000 };
 
 /**
- * A leader of 0.10.0 gives `SET NX` a lock only while its queue is empty. So the callers of the last
- * lock proceed in rounds, in which each has one turn.
+ * A leader of 0.10.0 gives `SET NX` a lock only while its queue is empty. So the callers of the
+ * last lock proceed in rounds, in which each has one turn.
  */
 const locks = [
   { name: 'busy-a', callerCount: 5, hasRounds: false },
