@@ -9,8 +9,8 @@ process.on('SIGUSR1', () => {});
 
 const { node } = process.versions;
 
-if (Number(node.split('.')[0]) < 20) {
-  process.stderr.write(`fencepost: Node.js 20 or newer is required, but this is ${node}\n`);
+if (Number(node.split('.')[0]) < 26) {
+  process.stderr.write(`fencepost: Node.js 26 or newer is required, but this is ${node}\n`);
   process.exit(1);
 }
 

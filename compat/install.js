@@ -12,8 +12,7 @@ const changedMs = (file) => statSync(folder + file, { throwIfNoEntry: false })?.
 const installedMs = changedMs('node_modules/.package-lock.json');
 
 if (installedMs <= Math.max(changedMs('package.json'), changedMs('package-lock.json'))) {
-  // Override `engine-strict`, which `npm test` passes on from the root package in the environment.
-  const args = ['--prefix', folder, 'ci', '--engine-strict=false', '--loglevel=error'];
+  const args = ['--prefix', folder, 'ci', '--loglevel=error'];
   const { status } = spawnSync('npm', args, { stdio: 'inherit' });
   process.exitCode = status ?? 1;
 }

@@ -82,8 +82,8 @@ check_machine() {
 check_npm() {
   archive=fencepost.tgz node=/usr/bin/node
   { command -v npm > /dev/null &&
-    $node -e 'process.exit(+(parseInt(process.versions.node) < 20))' 2> /dev/null; } ||
-    fail "the npm archive needs npm, and Node.js 20 or newer at $node." \
+    $node -e 'process.exit(+(parseInt(process.versions.node) < 26))' 2> /dev/null; } ||
+    fail "the npm archive needs npm, and Node.js 26 or newer at $node." \
       "Install them, or $(archive_advice)."
 }
 
@@ -104,6 +104,9 @@ unpack() {
       fail "can't unpack $archive; check the workstation's archive, and the free space here"
     chmod -R u=rwX,go=rX "$program"
   fi
+  case $("$program/runtime/node" --version 2>&1) in *libatomic*)
+    fail 'libatomic is missing; install it first (Debian: libatomic1, RHEL: libatomic)'
+  esac
   # --version doesn't load the native code of LevelDB.
   actual=$("$program/bin/fencepost" --version &&
     "$program/runtime/node" "$program/node_modules/level") ||

@@ -19,9 +19,9 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        # The oldest supported version, the image's, and the newest. The stage `node` adds the others.
+        # The supported version, and the newest.
         # The budget's figures differ even between minor versions.
-        node: [20.20.2, 26.10.0, current]
+        node: [26.15.1, current]
     # The tests expect Debian 12's programs. Network namespaces and mounts need the privileges.
     container:
       image: node:${{ matrix.node }}-bookworm

@@ -16,7 +16,6 @@ jobs:
         # test/release/levels.commit.test.ts compares this list with the stages of `npm run test:nightly`.
         stage:
           - tests
-          - node
           - slow
           - compat
           - budget

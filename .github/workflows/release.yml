@@ -14,7 +14,7 @@ jobs:
       fail-fast: false
       matrix:
         # The stages of `npm run test:release`. Run the searches before you push the tag.
-        stage: [tests, node, slow, compat, budget, fixed-sim, mutants]
+        stage: [tests, slow, compat, budget, fixed-sim, mutants]
     uses: ./.github/workflows/stage.yml
     with:
       stage: ${{ matrix.stage }}
@@ -35,11 +35,10 @@ jobs:
       - run: npm ci
       - run: npm pack
       - run: npm run pack:client
-      # Later versions need libatomic, which minimal systems lack.
-      - name: Build the Linux archives with the newest official Node.js 24
+      - name: Build the Linux archives with the newest official Node.js 26
         shell: bash
         run: |
-          from=https://nodejs.org/dist/latest-v24.x
+          from=https://nodejs.org/dist/latest-v26.x
           cd "$RUNNER_TEMP"
           curl -fsSLO "$from/SHASUMS256.txt"
           for architecture in x64 arm64; do

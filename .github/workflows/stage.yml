@@ -18,7 +18,7 @@ jobs:
     # The tests expect Debian 12's programs. Network namespaces and mounts need the privileges.
     container:
       # The budget's figures differ even between minor versions.
-      image: node:26.10.0-bookworm
+      image: node:26.15.1-bookworm
       options: --privileged --init
     steps:
       - uses: actions/checkout@v5

@@ -36,7 +36,7 @@ const build = await rolldown({
   cwd: root,
   input: Object.fromEntries(modules.map((path) => [path.slice(0, -3), join(source, path)])),
   platform: 'node',
-  transform: { target: 'node20.6' },
+  transform: { target: 'node26' },
   // `level` has native code. `debug` uses `supports-color` only if that happens to be installed.
   external: ['level', 'supports-color'],
   preserveEntrySignatures: 'strict',

@@ -15,10 +15,7 @@ const targets = new Map([
   ['tests', () => run(`${tsc} -p test`)],
   ['clients', () => run('node compat/install.js')],
   ['site-tools', () => run(`npm --prefix docs ${install}`)],
-  [
-    'testcontainers',
-    () => run(`npm --prefix test/guests/testcontainers ${install} --engine-strict=false`),
-  ],
+  ['testcontainers', () => run(`npm --prefix test/guests/testcontainers ${install}`)],
 ]);
 
 const names = process.argv.slice(2);

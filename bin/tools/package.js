@@ -42,10 +42,8 @@ try {
 function chooseRuntime(path) {
   try {
     const runtime = getRuntime(path, scratch);
-    const need = runtime.libraries.includes('libatomic.so.1')
-      ? ', which needs libatomic on each machine (Debian: libatomic1); Node.js 24 does not'
-      : '';
-    process.stderr.write(`bundling Node.js ${runtime.version}${need}\n`);
+    const need = 'which needs libatomic on each machine (Debian: libatomic1)';
+    process.stderr.write(`bundling Node.js ${runtime.version}, ${need}\n`);
     const warning = findEndOfLifeWarning(runtime.version, new Date());
     if (warning !== undefined) process.stderr.write(`fencepost: warning: ${warning}\n`);
     return runtime;

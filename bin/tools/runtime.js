@@ -9,7 +9,6 @@ import { join } from 'node:path';
  * @property {string} licence
  * @property {string} version
  * @property {string} architecture as Node.js names it
- * @property {string[]} libraries the shared libraries that the program needs
  */
 
 /** By the number of the machine in an ELF file. */
@@ -37,16 +36,16 @@ export function getRuntime(path, scratch) {
   const licence = licencePaths.map((name) => join(prefix, name)).find(isLicenceOfNode);
   if (licence === undefined) throw new Error('it comes without the LICENSE file of Node.js');
   const version = program === process.execPath ? process.versions.node : readVersion(prefix);
-  if (version.localeCompare('20.6', 'en', { numeric: true }) < 0) {
-    throw new Error(`it has version ${version}, but Fencepost needs 20.6 or newer`);
+  if (Number.parseInt(version, 10) < 26) {
+    throw new Error(`it has version ${version}, but Fencepost needs 26 or newer`);
   }
-  return { program, licence, version, architecture, libraries };
+  return { program, licence, version, architecture };
 }
 
 /**
  * Returns a warning if a version of Node.js has reached its end of life. By the release schedule,
- * that is 30 April three years after its first release. The odd versions before 27 had no long-term
- * support, and ended on 1 June after their first release.
+ * that is 30 April three years after its first release. Version 26 appeared in 2026, and each year
+ * brings one more.
  *
  * @param {string} version
  * @param {Date} today
@@ -54,9 +53,7 @@ export function getRuntime(path, scratch) {
  */
 export function findEndOfLifeWarning(version, today) {
   const major = Number.parseInt(version, 10);
-  // Two major versions appeared each year until 26. Since then, the number is that of the year.
-  const year = major >= 26 ? 2000 + major : 2013 + Math.floor(major / 2);
-  const lastDay = major < 27 && major % 2 === 1 ? `${year + 1}-06-01` : `${year + 3}-04-30`;
+  const lastDay = `${2000 + major + 3}-04-30`;
   if (today.toISOString().slice(0, 10) <= lastDay) return undefined;
   return (
     `Node.js ${major} gets no security fixes after ${lastDay}; for production, download a ` +
@@ -82,7 +79,7 @@ function getProgram(path, scratch) {
  * Reads a 64-bit little-endian ELF file. A Mac has no tool for that.
  *
  * @param {Buffer} file
- * @returns {Pick<Runtime, 'architecture' | 'libraries'>}
+ * @returns {{ architecture: string, libraries: string[] }} with the shared libraries that it needs
  */
 function readElf(file) {
   const isElf = file.length >= 64 && file.toString('latin1', 0, 6) === '\x7fELF\x02\x01';

@@ -101,7 +101,7 @@ function describeNest(section: Section): void {
   const source = {
     language: 'NestJS',
     requirement: 'nestjs' as const,
-    fetch: ['npm', '--prefix', section.folder, 'ci', '--engine-strict=false'],
+    fetch: ['npm', '--prefix', section.folder, 'ci'],
     build: ['../../../node_modules/.bin/tsc', ...flags, 'dist/1.ts'],
   };
   if (!buildDriver(source, pathToFileURL(section.folder).href)) return;

@@ -144,7 +144,6 @@ async function createMark(file: string): Promise<string> {
   try {
     const birth = await birthOf(file);
     await handle.writeFile(birth);
-    // Node.js before 20.10 ignores the option `flush` of `writeFile`.
     await syncHandle(handle);
     return birth;
   } finally {

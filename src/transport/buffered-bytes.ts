@@ -1,6 +1,6 @@
 import type { Readable } from 'node:stream';
 
-/** Takes all bytes that a stream has buffered. On Node.js 26, one `read()` returns only a chunk. */
+/** Takes all bytes that a stream has buffered. One `read()` returns only a chunk. */
 export function takeBuffered(stream: Readable): Buffer {
   const chunks: Buffer[] = [];
   for (let chunk = stream.read(); chunk !== null; chunk = stream.read()) chunks.push(chunk);

@@ -1,6 +1,5 @@
 import { type ChildProcess, spawn } from 'node:child_process';
-import { existsSync } from 'node:fs';
-import { fileURLToPath } from 'node:url';
+import { extname, join } from 'node:path';
 import type { OpenDirections } from '../harness/link-proxy.ts';
 import type {
   ClusterNetwork,
@@ -174,19 +173,13 @@ async function startProxy(
     seed: seed + nodeId,
     nodeOfHost: Object.fromEntries(places.map((other) => [other.host, other.nodeId])),
   };
-  const [command = '', ...args] = [...wrapper, process.execPath, proxyProgram()];
+  const program = join(import.meta.dirname, `link-proxy-process${extname(import.meta.filename)}`);
+  const [command = '', ...args] = [...wrapper, process.execPath, program];
   const child = spawn(command, [...args, JSON.stringify(setup)], {
     stdio: ['ignore', 'ignore', 'inherit', 'ipc'],
   });
   await answerOf(child);
   return { nodeId, child };
-}
-
-/** The proxy must be compiled, because Node.js 20 can't run TypeScript. */
-function proxyProgram(): string {
-  const compiled = fileURLToPath(new URL('link-proxy-process.js', import.meta.url));
-  if (existsSync(compiled)) return compiled;
-  return fileURLToPath(new URL('../dist/test/chaos/link-proxy-process.js', import.meta.url));
 }
 
 async function answerOf(child: ChildProcess): Promise<void> {

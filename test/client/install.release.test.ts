@@ -128,11 +128,6 @@ describe.each(Object.entries(sources))('from %s', (_, source) => {
     const project = createProject();
     const install = `npm install -g --prefix '${project}/global' ${source()}`;
     await shell(project, install);
-    // npm 10 fails to replace it before any script of the package runs, see
-    // docs/operate/install.md.
-    if (source().includes('git+file:') && /^10\./m.test(await shell(project, 'npm --version'))) {
-      await shell(project, `npm uninstall -g --prefix '${project}/global' fencepost`);
-    }
     await shell(project, install);
     await expectToWork(project, join(project, 'global/bin/fencepost'));
   });
@@ -240,10 +235,8 @@ describe.runIf(process.platform === 'linux')('without a network, and with an emp
   test('the archive installs, also over itself, and serves a lock and the dashboard', async () => {
     const project = createProject();
     const paths = ['', 'metrics', 'packages/preact.js', 'packages/htm.js', 'packages/uplot.js'];
-    // Node.js 20 doesn't exit while a body is unread.
     const get = `for (const path of ${JSON.stringify(paths)}) {
       const response = await fetch('http://127.0.0.1:8379/' + path);
-      await response.arrayBuffer();
       console.log(response.status);
     }`;
     writeFileSync(join(project, 'get.mjs'), get);
@@ -308,7 +301,7 @@ describe('in a project with Jest and TypeScript 5', () => {
 
   beforeAll(async () => {
     project = createProject();
-    await shell(project, `npm install '${archive()}' jest@29 typescript@5.9 @types/node@20`);
+    await shell(project, `npm install '${archive()}' jest@29 typescript@5.9 @types/node@26`);
   });
 
   test('the example in docs/use/local-server.md passes without configuration', async () => {

@@ -1,55 +1,21 @@
 import { execFileSync } from 'node:child_process';
 import { copyFileSync, readFileSync, writeFileSync } from 'node:fs';
 import { dirname, join } from 'node:path';
-import { describe, expect, test } from 'vitest';
+import { expect, test } from 'vitest';
 import { repositoryFolder } from '../harness/product.ts';
 import { temporaryFolder } from '../store/temporary-folder.ts';
-import { readSourceFiles } from '../tidy/source-file.ts';
 
 const root = repositoryFolder();
 const read = (path: string) => readFileSync(join(root, path), 'utf8');
 
-/** Functions that the compiler accepts, by the minor version of Node.js 20 that added them. */
-const additions: readonly (readonly [minor: number, use: RegExp])[] = [
-  [6, /\bimport\.meta\.resolve\(/],
-  [10, /\bflush: true\b/],
-  [11, /\bimport\.meta\.(dirname|filename)\b/],
-  [12, /\b(loadEnvFile|parentPath|parseEnv|styleText)\b|\bhash\b.*'node:crypto'/],
-  [13, /\bavailableMemory\(/],
-  [15, /\bcrc32\(/],
-  [16, /\bgetBuiltinModule\(/],
-  [17, /\b(duplexPair|matchesGlob)\(/],
-  [18, /\bURL\.parse\(/],
-];
-
-function minorNeededBy(code: string): number {
-  return Math.max(0, ...additions.filter(([, use]) => use.test(code)).map(([minor]) => minor));
-}
-
-describe('the oldest supported Node.js', () => {
-  const minor = Math.max(...readSourceFiles(root, ['src']).map(({ text }) => minorNeededBy(text)));
-
-  test('is the same in the source, in engines and in the installation guide', () => {
-    expect(JSON.parse(read('package.json')).engines).toEqual({ node: `>=20.${minor}` });
-    expect(read('docs/operate/install.md')).toContain(`version 20.${minor} and newer`);
-  });
-
-  test('negative control: a newer function raises it', () => {
-    expect(minorNeededBy('writeFileSync(file, text, { flush: true });')).toBe(10);
-  });
-
-  test('suffices for every bundled package, except as the manual says', () => {
-    const packages: Record<string, { dev?: boolean; engines?: { node?: string } }> = JSON.parse(
-      read('package-lock.json'),
-    ).packages;
-    const tooNew = Object.entries(packages).filter(([, { dev, engines }]) => {
-      const [first = '0'] = /[\d.]+/.exec(engines?.node ?? '') ?? [];
-      return !dev && first.localeCompare(`20.${minor}.0`, 'en', { numeric: true }) > 0;
-    });
-    // This one needs `require` of an ES module, which the build replaces. Only Yarn 1 minds.
-    expect(tooNew.map(([path]) => path)).toEqual(['node_modules/@exodus/bytes']);
-    expect(read('docs/reference/platforms.md')).toContain('--ignore-engines');
-  });
+test('every place that checks the version of Node.js requires the one in engines', () => {
+  const [, major] = /^>=(\d+)$/.exec(JSON.parse(read('package.json')).engines.node) ?? [];
+  for (const path of ['bin/fencepost.js', 'bin/tools/runtime.js', 'deploy/install.sh']) {
+    expect(read(path)).toContain(`) < ${major})`);
+    expect(read(path)).toContain(` ${major} or newer`);
+  }
+  expect(read('bin/tools/build.js')).toContain(`target: 'node${major}'`);
+  expect(read('docs/operate/install.md')).toContain(`Node.js ${major} or newer`);
 });
 
 test.each([

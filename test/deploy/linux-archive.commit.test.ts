@@ -61,10 +61,6 @@ describe.skipIf(!isLinux)('npm run package', () => {
   test('warns from the day after the last security fixes of a version', async () => {
     const { findEndOfLifeWarning } = await import(join(repositoryFolder(), 'bin/tools/runtime.js'));
     for (const [version, lastDay] of [
-      ['20.20.2', '2026-04-30'],
-      ['22.12.0', '2027-04-30'],
-      ['24.1.0', '2028-04-30'],
-      ['25.0.0', '2026-06-01'],
       ['26.10.0', '2029-04-30'],
       ['27.0.0', '2030-04-30'],
     ]) {
@@ -75,7 +71,7 @@ describe.skipIf(!isLinux)('npm run package', () => {
 
   // Like Node.js, this program needs only the libraries of the system.
   const program = () => fs.readFileSync('/bin/true', 'latin1');
-  const header = '#define NODE_MAJOR_VERSION 20\n#define NODE_MINOR_VERSION 5\n';
+  const header = '#define NODE_MAJOR_VERSION 25\n#define NODE_MINOR_VERSION 5\n';
 
   test.for([
     ['own: libx.so.6', () => ({ 'bin/node': program().replaceAll('libc.so.6', 'libx.so.6') })],
@@ -83,7 +79,7 @@ describe.skipIf(!isLinux)('npm run package', () => {
     ["isn't a program for Linux", () => ({ 'bin/node': '\xcf\xfa\xed\xfe'.repeat(100) })],
     ['incomplete', () => ({ 'bin/node': program().slice(0, 2_000) })],
     ['without the LICENSE', () => ({ LICENSE: 'of another program' })],
-    ['version 20.5', () => ({ 'include/node/node_version.h': header })],
+    ['version 25.5', () => ({ 'include/node/node_version.h': header })],
   ] as const)('refuses a runtime, and says "%s"', async ([text, changes]) => {
     const [node, destination] = [temporaryFolder(), temporaryFolder()];
     const files = { 'bin/node': program(), LICENSE: 'Node.js', ...changes() };

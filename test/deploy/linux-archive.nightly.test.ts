@@ -107,6 +107,17 @@ describe.skipIf(cannotRun)('the Linux archive', slow, () => {
     expect(await state()).toBe(before);
   });
 
+  test('changes nothing on a machine without libatomic, and names that library', async () => {
+    const before = await state();
+    const error = 'node: error while loading shared libraries: libatomic.so.1';
+    site.writeArchive(repositoryFolder());
+    await site.paste(`mkdir stub; cd stub; tar -xzf ../${linuxArchive}
+      echo 'echo ${error} >&2; exit 127' > node; chmod +x node; mv node ${linuxFolder}/runtime
+      tar -czf ../${linuxArchive} ${linuxFolder}`);
+    await expect(install()).rejects.toThrow('libatomic is missing');
+    expect(await state()).toBe(before);
+  });
+
   test('keeps only the previous release', async () => {
     const current = () => site.on(1, 'basename $(readlink /opt/fencepost)');
     for (let count = 0; count < 2; count += 1) {
@@ -118,10 +129,21 @@ describe.skipIf(cannotRun)('the Linux archive', slow, () => {
     }
   });
 
+  test('stays if the Node.js of the machine is too old for the npm archive', async () => {
+    const before = await state();
+    const pretend = "Object.defineProperty(process.versions, 'node', { value: '24.16.0' });";
+    await site.paste(`rm fencepost-*.tar.gz; echo "${pretend}" > old.cjs`);
+    site.write(`fencepost-${fencepostVersion}.tgz`, repositoryFolder());
+    site.write('old-node', `node -r '${site.workstation}/old.cjs' "$@"`);
+    await site.paste('chmod +x old-node; fencepost cluster setup');
+    const script = 'scp -rp node-1 10.0.0.1: && ssh 10.0.0.1 sh node-1/install.sh';
+    const installed = site.paste(script, { NODE: `${site.workstation}/old-node` });
+    await expect(installed).rejects.toThrow('Node.js 26 or newer');
+    expect(await state()).toBe(before);
+  });
+
   test('gives way to the npm archive, although its copy is still on the machine', async () => {
     const token = await hold();
-    await site.paste('rm fencepost-*.tar.gz');
-    site.write(`fencepost-${fencepostVersion}.tgz`, repositoryFolder());
     await install();
     const output = await site.on(1, 'readlink /opt/fencepost; ls /usr/local/bin');
     expect(output).toMatch(/npm\/fencepost\n$/);

@@ -38,7 +38,7 @@ debian() {
   printf '#!/bin/sh\nexit 101\n' | install /dev/stdin root/usr/sbin/policy-rc.d
   in_root apt-get install -y --no-install-recommends -o Dpkg::Options::=--force-unsafe-io \
     systemd-sysv udev dbus kmod openssh-server sudo iproute2 iptables nftables conntrack procps \
-    curl openssl xfsprogs e2fsprogs zstd busybox-static redis-server etcd-server \
+    curl libatomic1 openssl xfsprogs e2fsprogs zstd busybox-static redis-server etcd-server \
     docker.io docker-cli docker-buildx docker-compose containerd containernetworking-plugins
   in_root apt-get clean
 }

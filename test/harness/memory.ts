@@ -11,7 +11,7 @@ export interface MemoryUse {
 
 /**
  * Returns environment variables that let `measureMemory` query a process, which also needs a
- * message channel. Works only in compiled programs, because Node.js 20 can't run TypeScript.
+ * message channel. Works only in compiled programs.
  */
 export function probeEnvironment(): Readonly<Record<string, string>> {
   return { NODE_OPTIONS: `--import ${new URL('memory-probe.js', import.meta.url).href}` };

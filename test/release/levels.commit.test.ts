@@ -18,7 +18,7 @@ test('the fixed stages run every test file, without filtering its tests', async 
   expect(await filesMissedBy(stepsOf('--gate'))).toEqual([]);
 });
 
-test('the fixed stages run no file twice on one version of Node.js', async () => {
+test('the fixed stages run no file twice', async () => {
   const files: string[] = [];
   for (const step of stepsOf('--gate')) files.push(...(await filesOf(step)));
   expect(files.filter((path, at) => files.indexOf(path) !== at)).toEqual([]);

@@ -22,8 +22,6 @@ npm run test:search (--search) runs those that can fail on a commit that has pas
 ${listOf(searches)}
 Options:
   --minutes M    scales the searches, except timing; some have a minimum length (1)
-  --node FOLDER  in the stage node, test the program in this folder instead of installing
-                 versions from conda-forge with micromamba; can be repeated, oldest first
 A missing tool fails its stage, unless the variable TEST_EXCLUDE names it.
 `;
 
@@ -35,7 +33,6 @@ export function parseOptions(args: readonly string[]): ReleaseOptions {
       gate: { type: 'boolean', default: false },
       search: { type: 'boolean', default: false },
       minutes: { type: 'string', default: '1' },
-      node: { type: 'string', multiple: true, default: [] },
     },
   });
   const minutes = Number(values.minutes);
@@ -46,7 +43,7 @@ export function parseOptions(args: readonly string[]): ReleaseOptions {
   const unnamed = flagged.length > 0 ? flagged : stages;
   const chosen = positionals.length === 0 ? unnamed : positionals.map(getStage);
   const excluded = parseExclusions(process.env.TEST_EXCLUDE);
-  return { stages: chosen, minutes, nodeFolders: values.node, excluded };
+  return { stages: chosen, minutes, excluded };
 }
 
 function getStage(name: string): Stage {

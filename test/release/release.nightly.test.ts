@@ -5,7 +5,7 @@ import { afterEach, describe, expect, onTestFinished, test, vi } from 'vitest';
 import { parse } from 'yaml';
 import { parseOptions } from './options.ts';
 import { runStages } from './run.ts';
-import { findTimedTests, majorOf, nodeVersions, type Stage, stages } from './stages.ts';
+import { findTimedTests, type Stage, stages } from './stages.ts';
 
 const namesOf = (...args: string[]) => parseOptions(args).stages.map(({ name }) => name);
 
@@ -13,11 +13,11 @@ const stepsOf = (name: string) =>
   parseOptions([name]).stages.flatMap(({ steps }) => steps(parseOptions([])));
 
 test('all stages run, unless some are named', () => {
-  const gate = ['tests', 'node', 'slow', 'compat', 'budget', 'fixed-sim', 'mutants'];
+  const gate = ['tests', 'slow', 'compat', 'budget', 'fixed-sim', 'mutants'];
   expect(namesOf()).toEqual(stages.map(({ name }) => name));
   expect(namesOf('--gate')).toEqual(gate);
   expect([...gate, ...namesOf('--search')]).toEqual(namesOf());
-  expect(namesOf('sim', 'node')).toEqual(['sim', 'node']);
+  expect(namesOf('sim', 'slow')).toEqual(['sim', 'slow']);
   expect(() => parseOptions(['smi'])).toThrow("there is no stage 'smi'");
   expect(namesOf('--gate', 'slow')).toEqual(['slow']);
   expect(() => parseOptions(['--minutes', 'soon'])).toThrow('--minutes');
@@ -34,10 +34,10 @@ test('the steps of the gate differ from each other, and do not depend on --minut
 test("the workflows that run the budget pin Node.js, in the Dockerfile's major version", () => {
   const read = (path: string) => readFileSync(path, 'utf8');
   const jobsOf = (name: string) => parse(read(`.github/workflows/${name}.yml`)).jobs;
-  const major = Number(/node:(\d+)/.exec(read('deploy/Dockerfile'))?.[1]);
-  const pinned = nodeVersions.find((version) => majorOf(version) === major);
+  const major = /node:(\d+)/.exec(read('deploy/Dockerfile'))?.[1];
+  const [pinned] = jobsOf('commit').linux.strategy.matrix.node;
+  expect(pinned).toMatch(new RegExp(`^${major}\\.\\d+\\.\\d+$`));
   expect(jobsOf('stage').stage.container.image).toBe(`node:${pinned}-bookworm`);
-  expect(jobsOf('commit').linux.strategy.matrix.node).toEqual([nodeVersions[0], pinned, 'current']);
 });
 
 test('the stage timing finds the tests that bound real durations', () => {

@@ -1,5 +1,4 @@
-import { existsSync } from 'node:fs';
-import { delimiter, join, resolve } from 'node:path';
+import { resolve } from 'node:path';
 import { faults } from '../chaos/faults.ts';
 import { findTestsThatLoad } from '../harness/isolation.ts';
 
@@ -24,8 +23,6 @@ export interface Stage {
 export interface StageOptions {
   /** The length of the searches that could run for ever, such as `sim` and `chaos`. */
   readonly minutes: number;
-  /** Folders with a `node` program. If there are none, the stage `node` installs its own. */
-  readonly nodeFolders: readonly string[];
 }
 
 const vitest = ['npx', 'vitest', 'run'];
@@ -42,32 +39,12 @@ const thorough = (minutes: number): Readonly<Record<string, string>> => ({
   FENCEPOST_KILLS: `${Math.max(20, Math.ceil(10 * minutes))}`,
 });
 
-/** Tests of the parts that depend most on Node.js: processes, signals, sockets, TLS and modules. */
-const processSample = [
-  'test/cli/quick-start.commit.test.ts',
-  'test/cli/demo/dev.nightly.test.ts',
-  'test/client/package.nightly.test.ts',
-  'test/http/tls.commit.test.ts',
-  'test/server/tls.commit.test.ts',
-  'test/transport/socket-adoption.commit.test.ts',
-  'test/transport/tls-acceptor.commit.test.ts',
-  'test/transport/tls.commit.test.ts',
-];
-
 /** These time a failover or the rivals' turns, or keep a library's timeouts under a high load. */
 const timedClients = [
   'compat/discovery/discovery.foreign.test.ts',
   'compat/java/fair-lock.foreign.test.ts',
   'compat/redlock5/redlock5.commit.test.ts',
 ];
-
-/** The supported versions, including the Dockerfile's. */
-export const nodeVersions = ['20.20.2', '22.22.3', '24.16.0', '26.10.0'];
-
-/** The other stages test the version that runs them. */
-const otherNodeVersions = nodeVersions.filter(
-  (version) => majorOf(version) !== majorOf(process.versions.node),
-);
 
 /** Fewer short seeds miss the simulator's rare races. Two cores need about an hour for these. */
 const shortSeedCountMin = 4_000;
@@ -81,14 +58,6 @@ const gate: readonly Omit<Stage, 'isGate'>[] = [
       // The stage `compat` runs the tests of the other folder, under more faults.
       ...projects.map((project) => runTests(project, 'test/')),
     ],
-  },
-  {
-    name: 'node',
-    summary: 'tests with processes on the other Node.js versions; quick tests on the first',
-    steps: ({ nodeFolders }) =>
-      nodeFolders.length > 0
-        ? nodeFolders.flatMap((folder, at) => testOnNode(folder, at === 0))
-        : otherNodeVersions.flatMap((version, at) => testOnPinnedNode(version, at === 0)),
   },
   {
     name: 'slow',
@@ -215,27 +184,4 @@ export function findTimedTests(): readonly string[] {
 function findRandomTests(): readonly string[] {
   const files = findTestsThatLoad(Object.keys(thorough(1)).map((name) => new RegExp(name)));
   return files.filter((file) => !file.endsWith('.release.test.ts')).sort();
-}
-
-export function majorOf(version: string): number {
-  return Number.parseInt(version, 10);
-}
-
-function testOnPinnedNode(version: string, isFirst: boolean): readonly Step[] {
-  const prefix = resolve('node_modules', '.cache', `nodejs-${version}`);
-  const flags = ['--yes', '--quiet', '-p', prefix, '-c', 'conda-forge'];
-  const install = { command: ['micromamba', 'create', ...flags, `nodejs==${version}`] };
-  const isInstalled = existsSync(join(prefix, 'bin', 'node'));
-  return [...(isInstalled ? [] : [install]), ...testOnNode(join(prefix, 'bin'), isFirst)];
-}
-
-/** The quick tests hardly depend on Node.js, so only the first version repeats them. */
-function testOnNode(folder: string, isFirst: boolean): readonly Step[] {
-  // The full path makes the step fail if the folder has no Node.js.
-  const run = [resolve(folder, 'node'), 'node_modules/vitest/vitest.mjs', 'run'];
-  const env = { ...compileCache, PATH: `${resolve(folder)}${delimiter}${process.env.PATH}` };
-  return [
-    ...(isFirst ? [{ command: [...run, '--project=quick'], env }] : []),
-    { command: [...run, '--project=commit', '--project=nightly', ...processSample], env },
-  ];
 }

@@ -31,7 +31,7 @@ export const shell: Action = async ({ client, connection, isJson, isQuoted, serv
   const owners = new Map<string, string>();
   let exitCode = 0;
   let hasExited = false;
-  // The input can end while earlier lines still run. Node.js 24 throws if `lines` is used then.
+  // The input can end while earlier lines still run. Node.js throws if `lines` is used then.
   let isClosed = false;
   let interrupted: AbortController | undefined;
   const createProgram = (signal: AbortSignal) => {

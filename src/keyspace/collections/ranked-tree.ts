@@ -253,7 +253,7 @@ function withoutShared<Entry>(
   return [onlyOwn, onlyOthers.concat(others.slice(otherAt))];
 }
 
-/** Like `Array.with`, which is slower in Node.js 20. */
+/** Like `Array.with`, which is slower. */
 function replaced<Entry>(entries: readonly Entry[], at: number, entry: Entry): Entry[] {
   const copy = entries.slice();
   copy[at] = entry;

@@ -338,10 +338,10 @@ describe('the other subcommands', () => {
     const preload = join(folder, 'old-node.cjs');
     await writeFile(
       preload,
-      "Object.defineProperty(process.versions, 'node', {value: '18.20.8'});",
+      "Object.defineProperty(process.versions, 'node', {value: '24.16.0'});",
     );
     const { code, stderr } = await fencepost(['serve'], fencepostCommand, ['--require', preload]);
-    expect(stderr).toBe('fencepost: Node.js 20 or newer is required, but this is 18.20.8\n');
+    expect(stderr).toBe('fencepost: Node.js 26 or newer is required, but this is 24.16.0\n');
     expect(code).toBe(1);
     // Old versions must be able to parse the file, so it can't contain `import` statements or
     // top-level `await`.
