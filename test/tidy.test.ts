@@ -6,7 +6,12 @@ import * as layerRules from './tidy/layer-rules.ts';
 import * as layoutRules from './tidy/layout-rules.ts';
 import { type PackageManifest, unreadLimits, unusedDependencies } from './tidy/package-rules.ts';
 import { type Finding, type Rule, readSourceFiles, sourceFileOf } from './tidy/source-file.ts';
-import { noSleeps, seededRandomness, testsWithoutSource } from './tidy/test-rules.ts';
+import {
+  awaitedProperties,
+  noSleeps,
+  seededRandomness,
+  testsWithoutSource,
+} from './tidy/test-rules.ts';
 
 /** Checks the rules in CONTRIBUTING.md and DESIGN.md that Biome can't check. */
 const root = fileURLToPath(new URL('..', import.meta.url));
@@ -196,6 +201,12 @@ const checkedRules: readonly CheckedRule[] = [
       ['test/a.test.ts', 'fc.assert(property);'],
     ],
     passed: [['test/a.test.ts', 'fc.assert(property, { seed });']],
+  },
+  {
+    sentence: 'tests await their properties',
+    rule: awaitedProperties,
+    flagged: [['test/a.test.ts', 'fc.assert(property);']],
+    passed: [['test/a.test.ts', 'await fc.assert(property);']],
   },
 ];
 

@@ -6,7 +6,7 @@ import { tmpdir } from 'node:os';
 import { join, resolve } from 'node:path';
 import { fileURLToPath } from 'node:url';
 import { program } from 'commander';
-import { create, extract } from 'tar';
+import { createSync, extractSync } from 'tar';
 import { findEndOfLifeWarning, getRuntime } from './runtime.js';
 
 const root = fileURLToPath(new URL('../..', import.meta.url));
@@ -65,9 +65,9 @@ function unpackProgram(folder, architecture) {
   // A LevelDB that was compiled on this machine would be loaded instead of the prebuilt one.
   const otherLevel = new RegExp(`/classic-level/(build/|prebuilds/(?!linux-${architecture}/))`);
   const file = join(scratch, `fencepost-${version}.tgz`);
-  const options = { file, cwd: folder, strip: 1, strict: true, sync: true };
+  const options = { file, cwd: folder, strip: 1, strict: true };
   fs.mkdirSync(folder);
-  extract({ ...options, filter: (path) => !otherLevel.test(path) });
+  extractSync({ ...options, filter: (path) => !otherLevel.test(path) });
 }
 
 /**
@@ -108,12 +108,13 @@ function writeArchive(name, destination) {
   const fixed = {
     portable: true,
     noDirRecurse: true,
-    mtime: new Date('2000-01-01'),
-    // GNU tar warns about a folder without a time.
+    // The option `mtime` skips folders, and GNU tar warns about a folder without a time.
     /** @param {import('tar').WriteEntry} entry */
-    onWriteEntry: (entry) => Object.assign(entry, { noMtime: false }),
+    onWriteEntry: (entry) => {
+      entry.mtime = new Date('2000-01-01');
+    },
   };
-  create({ ...fixed, file, cwd: scratch, gzip: true, strict: true, sync: true }, paths);
+  createSync({ ...fixed, file, cwd: scratch, gzip: true, strict: true }, paths);
   fs.renameSync(file, join(destination, `${name}.tar.gz`));
   const ofRelease = new RegExp(`^fencepost-(client-)?${version}(\\.tgz|-linux-\\w+\\.tar\\.gz)$`);
   const archives = fs.readdirSync(destination).filter((each) => ofRelease.test(each));

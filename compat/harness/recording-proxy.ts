@@ -34,7 +34,7 @@ export async function startRecordingProxy(upstream: Endpoint): Promise<Recording
     const upstreamSocket = connect({ host: upstream.host, port: upstream.port, noDelay: true });
     client.setNoDelay(true);
     joinSockets(client, upstreamSocket, sockets);
-    client.on('data', (chunk) => {
+    client.on('data', (chunk: Buffer) => {
       upstreamSocket.write(chunk);
       for (const request of reader.read(chunk)) {
         recorded.push({ phase, connection, request });

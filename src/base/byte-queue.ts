@@ -23,7 +23,7 @@ export class ByteQueue {
     while (this.#start + this.#pages.length * pageBytes < this.#end) {
       this.#pages.push(this.#spares.pop() ?? Buffer.allocUnsafeSlow(pageBytes));
     }
-    for (let at = position; at < this.#end; ) {
+    for (let at = position; at < this.#end;) {
       at += bytes.copy(this.#getPage(at), at % pageBytes, at - position);
     }
     return position;
@@ -32,7 +32,7 @@ export class ByteQueue {
   read(position: number, length: number): Buffer {
     assert(position + length <= this.#end, 'only appended bytes are read');
     const bytes = Buffer.allocUnsafe(length);
-    for (let at = position; at < position + length; ) {
+    for (let at = position; at < position + length;) {
       at += this.#getPage(at).copy(bytes, at - position, at % pageBytes);
     }
     return bytes;

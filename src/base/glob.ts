@@ -43,7 +43,7 @@ export class Glob {
 
   constructor(pattern: ByteString, { ignoreCase = false, meter }: GlobOptions = {}) {
     this.#ignoreCase = ignoreCase;
-    for (let at = 0; at < pattern.length; ) {
+    for (let at = 0; at < pattern.length;) {
       const next = this.#addItem(pattern, at);
       meter?.step(next - at);
       at = next;

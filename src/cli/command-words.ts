@@ -19,7 +19,7 @@ export interface Argument {
 export function splitArguments(command: Command, args: readonly string[]): readonly Argument[] {
   const result: Argument[] = [];
   let operandCount = 0;
-  for (let at = 0; at < args.length && args[at] !== '--'; ) {
+  for (let at = 0; at < args.length && args[at] !== '--';) {
     const word = args[at] ?? '';
     if (!isOption(word) && command.name() === 'call') break;
     if (!isOption(word)) operandCount += 1;

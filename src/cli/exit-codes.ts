@@ -129,11 +129,12 @@ export function exitCodeOfReply(failure: ReplyError): number {
   return isLeaderless ? exitCodes.unavailable : exitCodes.failed;
 }
 
-/** Prints an error of Commander like all others. It may quote a URL or a flag with a password. */
+/** Prints an error of Commander like all others. It may quote an argument with a password. */
 export function writeUsageError(text: string): void {
   writeError(
     text
       .replace(/^error: /, '')
+      .replace(/^(too many arguments.*? but got \d+): .*/s, '$1.')
       .replace(/:\/\/.*@/s, '://***@')
       .replace(/(unknown option '(?:--[^=']*=|-[^-'])).+'/s, "$1***'"),
   );

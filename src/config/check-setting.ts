@@ -4,8 +4,7 @@ import { addPatterns, splitPatterns } from './key-patterns.ts';
 
 /** The value in canonical form, or the reason why it is invalid, in Redis' wording. */
 type Checked =
-  | { readonly ok: true; readonly text: string }
-  | { readonly ok: false; readonly problem: string };
+  { readonly ok: true; readonly text: string } | { readonly ok: false; readonly problem: string };
 
 /** Validates a value from a flag, an environment variable or CONFIG SET. */
 export function checkSetting(setting: Setting, given: string): Checked {

@@ -98,7 +98,7 @@ export class Dial {
   }
 
   /** The error has the code of the first failure, and the messages of all. */
-  #failure(): NodeJS.ErrnoException {
+  #failure(): Error {
     const lookupFailure = this.#name?.failure;
     const failures = lookupFailure ? [...this.#failures, lookupFailure] : this.#failures;
     const [first = new Error('the host has no usable address')] = failures;

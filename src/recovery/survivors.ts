@@ -152,7 +152,7 @@ async function* piecesOf(start: Buffer, sources: readonly Survivor[]): AsyncGene
   writer.bytes(start);
   for (const source of sources) {
     // The nodes take turns, because a node ends a backup that its client has stopped reading.
-    for (const reading = new Set(sources); reading.size > 0; ) {
+    for (const reading = new Set(sources); reading.size > 0;) {
       for (const node of reading) {
         const { value: record } = await node.records.next();
         if (record === undefined) reading.delete(node);

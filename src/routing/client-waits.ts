@@ -159,7 +159,7 @@ export class ClientWaits {
         // The end of a wait has no deadline, and must still reach the leader.
         if (next.hasDeadline && !next.isAnswered) next.finish(NONE);
       }
-      for (let request = chain?.last; request !== undefined; ) {
+      for (let request = chain?.last; request !== undefined;) {
         const { previous } = request;
         if (request.mayWait) this.cancel(request);
         request = previous;
@@ -244,7 +244,7 @@ export class ClientWaits {
 
   /** Drops the last request first, so that none becomes free to start. */
   #dropAfter(request: Request): void {
-    for (let last = request.chain?.last; last !== undefined && last !== request; ) {
+    for (let last = request.chain?.last; last !== undefined && last !== request;) {
       const { previous } = last;
       if (last.mayWait) this.cancel(last);
       else if (last.state === 'queued' && 'caller' in last.work) last.finish(NONE);

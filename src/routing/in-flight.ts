@@ -362,7 +362,7 @@ export class InFlight {
 
   /** Finishes the request and those that follow it in its chain, as far as they have answers. */
   #finishAnswered(first: Request | undefined): void {
-    for (let request = first; request !== undefined && request.previous === undefined; ) {
+    for (let request = first; request !== undefined && request.previous === undefined;) {
       const attempt = this.#find(request.sentId);
       if (attempt?.answer === undefined || request.isAnswered) return;
       const { next } = request;

@@ -27,11 +27,7 @@ export interface CompiledScript {
 
 /** The flags of a script (redis.io/docs/interact/programmability). */
 type ScriptFlag =
-  | 'no-writes'
-  | 'allow-oom'
-  | 'allow-stale'
-  | 'no-cluster'
-  | 'allow-cross-slot-keys';
+  'no-writes' | 'allow-oom' | 'allow-stale' | 'no-cluster' | 'allow-cross-slot-keys';
 
 /** Compiles a script. Returns Redis' error if the source isn't valid Lua 5.1. */
 export function compileScript(source: ByteString, meter: Meter): CompiledScript | ErrorReply {

@@ -47,7 +47,7 @@ async function readTable(path: string, backlogs: Map<string, number>): Promise<v
   const file = await open(path, 'r');
   try {
     const buffer = Buffer.allocUnsafe(64 * 1024);
-    for (let rest = ''; ; ) {
+    for (let rest = ''; ;) {
       const { bytesRead } = await file.read(buffer, 0, buffer.length, null);
       if (bytesRead === 0) return;
       const text = rest + buffer.toString('latin1', 0, bytesRead);

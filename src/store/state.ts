@@ -151,7 +151,7 @@ export class State {
     const batch = this.#backend.batch();
     let next = from;
     try {
-      for (let count = 0; count < limits.batchRowCount; ) {
+      for (let count = 0; count < limits.batchRowCount;) {
         const rows = await this.#read(() => iterator.next(limits.checkpointKeysPerTurn));
         next = rows.at(-1)?.[0];
         if (next === undefined) break;
@@ -175,7 +175,7 @@ export class State {
   /** Returns the generations that a crash left behind without a checkpoint. */
   async findDead(checkpoints: ReadonlyMap<number, StoredCheckpoint>): Promise<Generation[]> {
     const dead: Generation[] = [];
-    for (let before: Generation | undefined; ; ) {
+    for (let before: Generation | undefined; ;) {
       const iterator = this.#backend.iterate(rowsFrom(before));
       const [row] = await this.#read(() => iterator.next(1)).finally(() => iterator.close());
       if (row === undefined) return dead;

@@ -1,4 +1,4 @@
-import { type ConnectOpts, Socket, type SocketConstructorOpts } from 'node:net';
+import { Socket, type SocketConstructorOpts } from 'node:net';
 import { takeBuffered } from './buffered-bytes.ts';
 
 /** Receives the first `length` bytes of `buffer`, which is overwritten after the call. */
@@ -25,8 +25,7 @@ const readBuffer = Buffer.allocUnsafeSlow(readBytes);
 export function adoptSocket(socket: Socket, onBytes: OnBytes): Socket {
   const handle: unknown = Reflect.get(socket, '_handle');
   if (!readsIntoBuffers(handle)) return socket;
-  const options: SocketConstructorOpts & ConnectOpts & { readonly handle: object } = {
-    handle,
+  const options: SocketConstructorOpts = {
     allowHalfOpen: socket.allowHalfOpen,
     onread: {
       buffer: readBuffer,
@@ -36,6 +35,8 @@ export function adoptSocket(socket: Socket, onBytes: OnBytes): Socket {
       },
     },
   };
+  // The types allow only a `BoundSocket` as the handle.
+  Reflect.set(options, 'handle', handle);
   const adopted = new Socket(options);
   if (Reflect.get(adopted, '_handle') !== handle) return socket;
   if (socket.readableLength > 0) {

@@ -123,8 +123,7 @@ export async function tryWithItself(
 
 /** `unanswered` says nothing about certificates: the peer may be frozen, or have just stopped. */
 type Outcome =
-  | { readonly kind: 'passed' | 'unanswered' }
-  | { readonly kind: 'failed'; readonly reason: string };
+  { readonly kind: 'passed' | 'unanswered' } | { readonly kind: 'failed'; readonly reason: string };
 
 /** Only the peer's answer proves that it has accepted this node's certificate. */
 async function greet(socket: TLSSocket): Promise<Outcome> {

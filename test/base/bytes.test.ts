@@ -1,4 +1,4 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { expect, test } from 'vitest';
 import { ByteReader, ByteWriter } from '../../src/base/byte-codec.ts';
 import { asciiLower, asciiUpper } from '../../src/base/byte-string.ts';
@@ -10,8 +10,8 @@ const byteString = fc
   .uint8Array({ maxLength: 300 })
   .map((bytes) => Buffer.from(bytes).toString('latin1'));
 
-test('ByteReader returns the values that ByteWriter wrote', () => {
-  fc.assert(
+test('ByteReader returns the values that ByteWriter wrote', async () => {
+  await fc.assert(
     fc.property(fc.array(fc.oneof(fc.maxSafeNat(), byteString)), (values) => {
       const writer = new ByteWriter(1);
       for (const value of values) {

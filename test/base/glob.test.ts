@@ -1,4 +1,4 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { describe, expect, test } from 'vitest';
 import { Glob } from '../../src/base/glob.ts';
 import { seedOf } from '../seed.ts';
@@ -89,11 +89,11 @@ describe('the cost of a match', () => {
   });
 });
 
-test('random patterns match the same strings as in Redis', () => {
+test('random patterns match the same strings as in Redis', async () => {
   const symbols = ['a', 'b', 'c', '*', '*', '?', '[', ']', '^', '-', '\\', '\xe4'];
   const pattern = fc.string({ unit: fc.constantFrom(...symbols), maxLength: 12 });
   const text = fc.string({ unit: fc.constantFrom(...symbols), maxLength: 10 });
-  fc.assert(
+  await fc.assert(
     fc.property(pattern, text, (one, other) => matches(one, other) === reference(one, other)),
     { numRuns: 20_000 },
   );

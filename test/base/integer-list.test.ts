@@ -1,5 +1,5 @@
 import { equal } from 'node:assert/strict';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { expect, test } from 'vitest';
 import { IntegerList } from '../../src/base/byte-slots.ts';
 import { seedOf } from '../seed.ts';
@@ -16,8 +16,8 @@ const step = fc.oneof(
   { weight: 2, arbitrary: fc.record({ kind: fc.constant('set'), at: fc.nat(), item: fc.nat() }) },
 );
 
-test('an IntegerList behaves like an array', () => {
-  fc.assert(
+test('an IntegerList behaves like an array', async () => {
+  await fc.assert(
     fc.property(fc.array(step, { maxLength: 60, size: 'max' }), (steps) => {
       const list = new IntegerList();
       const model: number[] = [];

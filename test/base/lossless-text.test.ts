@@ -1,4 +1,4 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { expect, test } from 'vitest';
 import { decodeText, displayText, encodeText } from '../../src/base/lossless-text.ts';
 import { seedOf } from '../seed.ts';
@@ -9,8 +9,8 @@ const pieces = fc.array(
   fc.oneof(fc.uint8Array({ maxLength: 4 }), fc.string({ unit: 'binary', maxLength: 2 })),
 );
 
-test('any bytes survive decoding, and are displayed without control characters', () => {
-  fc.assert(
+test('any bytes survive decoding, and are displayed without control characters', async () => {
+  await fc.assert(
     fc.property(pieces, (all) => {
       const bytes = Buffer.concat(all.map((each) => Buffer.from(each)));
       const text = decodeText(bytes);

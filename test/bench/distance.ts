@@ -83,7 +83,7 @@ async function electDistantNode(group: NodeGroup): Promise<number> {
 
 /** @returns false if the time ran out */
 async function awaitReturn(group: NodeGroup): Promise<boolean> {
-  for (const deadlineMs = monotonicMs() + returnMsMax; monotonicMs() < deadlineMs; ) {
+  for (const deadlineMs = monotonicMs() + returnMsMax; monotonicMs() < deadlineMs;) {
     if ((await group.leader()) !== distantId) return true;
     await elapse(100);
   }
@@ -94,7 +94,7 @@ async function awaitReturn(group: NodeGroup): Promise<boolean> {
 async function timeLocks(group: NodeGroup, seconds: number): Promise<readonly number[]> {
   const connection = await group.connect(1);
   const timesMs: number[] = [];
-  for (const endMs = monotonicMs() + seconds * 1000; monotonicMs() < endMs; ) {
+  for (const endMs = monotonicMs() + seconds * 1000; monotonicMs() < endMs;) {
     const startMs = performance.now();
     const token = await connection.send('KLOCK', 'lock', 'owner', '30000');
     timesMs.push(performance.now() - startMs);

@@ -35,7 +35,7 @@ export async function runFill({ port, count }: FillJob): Promise<void> {
     socket.once('connect', sendNext);
     socket.once('error', reject);
     socket.once('close', () => reject(new Error('the server closed the connection')));
-    socket.on('data', (chunk) => {
+    socket.on('data', (chunk: Buffer) => {
       try {
         waiting -= scanner.scan(chunk, chunk.length);
       } catch (error) {

@@ -65,7 +65,7 @@ export async function warmUp(
   trial: Pick<Trial, 'measure'>,
   { count, stepMs }: { readonly count: number; readonly stepMs: number },
 ): Promise<void> {
-  for (let doneCount = 0; doneCount < count; ) {
+  for (let doneCount = 0; doneCount < count;) {
     const { perSecond } = await trial.measure(stepMs);
     doneCount += (perSecond * stepMs) / 1_000;
   }

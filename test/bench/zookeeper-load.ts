@@ -187,7 +187,7 @@ export class ZooKeeperClient {
 /** Decodes a count, followed by that many strings. */
 function readStrings(bytes: string): string[] {
   const strings: string[] = [];
-  for (let at = 4; at < bytes.length; ) {
+  for (let at = 4; at < bytes.length;) {
     const end = at + 4 + readInt32(bytes, at);
     strings.push(bytes.slice(at + 4, end));
     at = end;

@@ -250,6 +250,11 @@ test('run quotes no word of the job after a late --', async () => {
   expect(stderr).not.toContain(password);
 });
 
+test('a surplus argument is not quoted, because it may be a password', async () => {
+  const { code, stderr } = await runMain(['get', 'x', password]);
+  expect([code, stderr]).toEqual([64, expect.stringMatching(/too many arguments.*got 2\.\n$/)]);
+});
+
 test('a refused default address names the other addresses at hand', () => {
   const [folder, before] = [mkdtempSync(join(tmpdir(), 'fencepost-test-')), process.cwd()];
   onTestFinished(() => {

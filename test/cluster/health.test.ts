@@ -111,7 +111,7 @@ class Trio {
   /** Returns the nodes to which the leader wanted to hand over in that time. */
   pass(ms: number): readonly number[] {
     const reliefs = new Set<number>();
-    for (const endMs = this.nowMs + ms; this.nowMs < endMs; ) {
+    for (const endMs = this.nowMs + ms; this.nowMs < endMs;) {
       this.nowMs += timing.tickMs;
       this.lastIndex += 1;
       for (const id of ids) this.#tick(id);

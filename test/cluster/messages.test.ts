@@ -1,4 +1,4 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { expect, test } from 'vitest';
 import { FencepostError } from '../../src/base/errors.ts';
 import { decodeControl, encodeControl } from '../../src/cluster/control-message.ts';
@@ -36,16 +36,16 @@ const snapshotPart = fc.oneof(
   fc.record({ kind: fc.constantFrom('end', 'taken', 'given-up'), transfer: number }),
 );
 
-test('decodes every part of a snapshot as it was encoded', () => {
-  fc.assert(
+test('decodes every part of a snapshot as it was encoded', async () => {
+  await fc.assert(
     fc.property(snapshotPart, (part) => {
       expect(decodeSnapshotPart(encodeSnapshotPart(part))).toEqual(part);
     }),
   );
 });
 
-test('rejects bytes that are not part of a snapshot', () => {
-  fc.assert(
+test('rejects bytes that are not part of a snapshot', async () => {
+  await fc.assert(
     fc.property(bytes, (body) => {
       try {
         decodeSnapshotPart(body);

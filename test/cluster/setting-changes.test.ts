@@ -1,4 +1,4 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { expect, test } from 'vitest';
 import { limits } from '../../src/base/limits.ts';
 import { OK, type Reply } from '../../src/resp/reply.ts';
@@ -139,7 +139,7 @@ const step = fc.record({
   waitMs: fc.constantFrom(0, 0, 0, 300, 300, 5_000),
 });
 
-test('all nodes end with one value, and no change that began after it was confirmed got OK', () => {
+test('all nodes reach one value; no change that began after its confirmation is OK', async () => {
   const property = fc.property(fc.array(step, { minLength: 20, maxLength: 80 }), (steps) => {
     const nodes = settled();
     const calls: { replies: readonly Reply[]; confirmedBefore: readonly number[] }[] = [];
@@ -172,5 +172,5 @@ test('all nodes end with one value, and no change that began after it was confir
       if (replies[0] === OK) expect([0, ...confirmedBefore]).not.toContain(last);
     }
   });
-  fc.assert(property, { seed: seedOf(), numRuns: 100 });
+  await fc.assert(property, { seed: seedOf(), numRuns: 100 });
 });

@@ -107,7 +107,7 @@ export class ClusterServers implements Servers {
     this.#setClocks();
     const node = this.#cluster.node(nodeId);
     if (this.#pauses.delete(nodeId)) this.#resume(node, poll);
-    for (let hasInput = true; hasInput; ) {
+    for (let hasInput = true; hasInput;) {
       node.runPass(() => {
         hasInput = poll();
       });

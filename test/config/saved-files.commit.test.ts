@@ -1,7 +1,7 @@
 import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { afterAll, describe, expect, test } from 'vitest';
 import { FencepostError } from '../../src/base/errors.ts';
 import { readSavedLines } from '../../src/base/saved-text.ts';
@@ -58,7 +58,7 @@ const secretsOf = (content: string | Buffer): readonly string[] =>
   String(readSecretFile('s', () => content)).split('\n');
 
 describe('however a file is saved', () => {
-  test('it gives the same password, settings, secret and users', () => {
+  test('it gives the same password, settings, secret and users', async () => {
     const property = fc.property(savers, passwords, (save, password) => {
       expect(readPasswordFile('p', () => save([password]))).toBe(password);
       const { config } = settingsOf(save(['# a comment', `requirepass ${password}`, '', 'port 1']));
@@ -72,10 +72,10 @@ describe('however a file is saved', () => {
       expect(users.logIn('a', Buffer.from(password).toString('latin1'))).toBeDefined();
       expect([...users.all.keys()]).toEqual(['default', 'a', 'b']);
     });
-    fc.assert(property, { seed, numRuns: 200 });
+    await fc.assert(property, { seed, numRuns: 200 });
   });
 
-  test('any bytes are read or refused with the name of the file', () => {
+  test('any bytes are read or refused with the name of the file', async () => {
     const property = fc.property(fc.uint8Array({ maxLength: 60, size: 'max' }), (array) => {
       const bytes = Buffer.from(array);
       const readers = [
@@ -92,7 +92,7 @@ describe('however a file is saved', () => {
         }
       }
     });
-    fc.assert(property, { seed, numRuns: 1_000 });
+    await fc.assert(property, { seed, numRuns: 1_000 });
   });
 
   const utf16 = Buffer.from('\ufeffport 1\r\n', 'utf16le');
@@ -190,13 +190,13 @@ describe('a password file', () => {
 });
 
 describe('a configuration file', () => {
-  test("has Redis' escapes, and CONFIG REWRITE keeps every password", () => {
+  test("has Redis' escapes, and CONFIG REWRITE keeps every password", async () => {
     expect(settingsOf('requirepass "p\\xc3\\xa4ss"').config.text('requirepass')).toBe('päss');
     const property = fc.property(fc.string({ unit: 'binary' }), (password) => {
       const text = rewriteConfig('', new Map([['requirepass', password]]));
       expect(settingsOf(text).config.text('requirepass')).toBe(password);
     });
-    fc.assert(property, { seed, numRuns: 500 });
+    await fc.assert(property, { seed, numRuns: 500 });
   });
 
   test('from Redis gives one line about the settings that have no meaning here', () => {

@@ -1,6 +1,6 @@
 import { once } from 'node:events';
 import { connect } from 'node:net';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 import { timing } from '../../src/base/timing.ts';
 import { askOnce, Connection } from '../harness/connection.ts';
@@ -89,7 +89,7 @@ describe.skipIf(lacks('redis'))('a pipeline whose client leaves at once', () => 
   }
 
   test.for(['one node', 'a follower'] as const)('leaves the keys of Redis on %s', async (name) => {
-    const property = fc.asyncProperty(pipeline, ending, async (requests, how) => {
+    const property = fc.property(pipeline, ending, async (requests, how) => {
       const expected = await leave(redis.port, requests, how);
       await untilInTime(async () => {
         const lateBefore = await countLate();

@@ -1,4 +1,4 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { expect, test } from 'vitest';
 import { limits } from '../../src/base/limits.ts';
 import type { Work } from '../../src/commands/connection/work.ts';
@@ -125,8 +125,8 @@ const answer: fc.Arbitrary<ResponseBody> = fc.oneof(
 );
 const response = fc.record({ startId: text, id: count, partition: count, answer });
 
-test('a decoded request equals the encoded one', () => {
-  fc.assert(
+test('a decoded request equals the encoded one', async () => {
+  await fc.assert(
     fc.property(request, (each) => {
       expect(decodeRequest(encodeRequest(each))).toEqual(each);
     }),
@@ -152,13 +152,13 @@ test('a request has the bytes that a node of 0.5.0 expects, and its own are unde
   expect(decodeRequest(Buffer.from('01610701020e03010207', 'hex'))).toEqual(barrier);
 });
 
-test('a log entry keeps its effects and its receipts', () => {
+test('a log entry keeps its effects and its receipts', async () => {
   const ids = fc.uniqueArray(count, { minLength: 1 }).map((all) => all.sort((a, b) => a - b));
   const kept = fc.option(
     reply.filter(({ kind }) => kind !== 'none'),
     { nil: undefined },
   );
-  fc.assert(
+  await fc.assert(
     fc.property(ids, kept, count, (all, reply, scriptsIndex) => {
       const receipts = ['one', 'other'].flatMap((startId) =>
         all.map((id) => ({ startId, id, reply, scriptsIndex })),
@@ -171,15 +171,15 @@ test('a log entry keeps its effects and its receipts', () => {
   );
 });
 
-test('a decoded response equals the encoded one', () => {
-  fc.assert(
+test('a decoded response equals the encoded one', async () => {
+  await fc.assert(
     fc.property(response, (each) => {
       expect(decodeResponse(encodeResponse(each))).toEqual(each);
     }),
   );
 });
 
-test('a late request and the answer to a roll call keep their indexes', () => {
+test('a late request and the answer to a roll call keep their indexes', async () => {
   const late = [{ id: 7, sinceIndex: 2 ** 40, hasHungUp: true }];
   const answer = {
     startId: 'start',
@@ -189,7 +189,7 @@ test('a late request and the answer to a roll call keep their indexes', () => {
   };
   const bytes = encodeRollAnswer(answer);
   expect([isRollAnswer(bytes), decodeRollAnswer(bytes)]).toEqual([true, answer]);
-  fc.assert(
+  await fc.assert(
     fc.property(request, fc.nat(), fc.boolean(), (each, sinceIndex, isGone) => {
       const late = { sinceIndex, hasHungUp: isGone && 'caller' in each.work };
       const body = encodeRequest({ ...each, startId: 'start', late });
@@ -198,8 +198,8 @@ test('a late request and the answer to a roll call keep their indexes', () => {
   );
 });
 
-test('a truncated request or response, or one with trailing bytes, is rejected', () => {
-  fc.assert(
+test('a truncated request or response, or one with trailing bytes, is rejected', async () => {
+  await fc.assert(
     fc.property(request, response, fc.nat(), (one, other, at) => {
       for (const [bytes, decode] of [
         [encodeRequest(one), decodeRequest],
@@ -213,8 +213,8 @@ test('a truncated request or response, or one with trailing bytes, is rejected',
   );
 });
 
-test('random bytes are rejected with DATA_DAMAGED', () => {
-  fc.assert(
+test('random bytes are rejected with DATA_DAMAGED', async () => {
+  await fc.assert(
     fc.property(fc.uint8Array({ maxLength: 64 }), (bytes) => {
       for (const decode of [decodeRequest, decodeResponse, decodeRollAnswer]) {
         try {

@@ -1,4 +1,4 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { type ByteString, byteStringOfText } from '../../src/base/byte-string.ts';
 
 /** Parts that URLs, patterns, JSON, terminals or log formats treat specially. */

@@ -42,7 +42,7 @@ export class FreezingCluster extends SmallCluster {
   override settle(): this {
     const running = this.nodes.filter(({ id }) => !this.#frozen.has(id));
     for (const node of running) node.endTurn();
-    for (let moved = true; moved; ) {
+    for (let moved = true; moved;) {
       moved = false;
       for (const from of this.ids) {
         for (const to of this.ids) while (this.deliver(from, to)) moved = true;

@@ -139,7 +139,7 @@ class Pipe {
 
   constructor(options: PipeOptions) {
     this.#options = options;
-    options.from.on('data', (bytes) => this.#take(bytes));
+    options.from.on('data', (bytes: Buffer) => this.#take(bytes));
     options.to.on('drain', () => this.forwardDue());
   }
 

@@ -1,6 +1,6 @@
 import { request } from 'node:http';
 import { text } from 'node:stream/consumers';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { afterAll, beforeAll, beforeEach, expect, test } from 'vitest';
 import { Glob } from '../../src/base/glob.ts';
 import { decodeText, displayText, encodeText } from '../../src/base/lossless-text.ts';
@@ -91,7 +91,7 @@ async function useLock(name: string, owner: string, form: (typeof forms)[number]
 
 test('any name and owner can be acquired, found, extended, released and forced', async () => {
   const owners = anyBytes.filter((owner) => owner !== '');
-  const property = fc.asyncProperty(anyBytes, owners, fc.constantFrom(...forms), useLock);
+  const property = fc.property(anyBytes, owners, fc.constantFrom(...forms), useLock);
   await fc.assert(property, { seed: seedOf(), numRuns: 60, endOnFailure: true });
 });
 
@@ -128,7 +128,7 @@ test.each([
 });
 
 test('the event stream names any lock and owner', async () => {
-  const names = [...new Set(['', ...fc.sample(anyBytes, { seed: seedOf(), numRuns: 80 })])];
+  const names = [...new Set(['', ...(await fc.sample(anyBytes, { seed: seedOf(), numRuns: 80 }))])];
   const response = await fetch(`${http.url}/v1/events`);
   await client.sendAll(names.map((name) => ['KLOCK', name, `${name}\xff`, '60000']));
   let received = '';
@@ -159,7 +159,7 @@ test('the log shows the exact arguments, user and script message', async () => {
   );
 });
 
-test('the dashboard shows, links and finds any name', () => {
+test('the dashboard shows, links and finds any name', async () => {
   const check = (bytes: string): void => {
     const name = decodeText(bytes);
     expect(page.displayText(name)).toBe(displayText(name));
@@ -171,5 +171,5 @@ test('the dashboard shows, links and finds any name', () => {
       expect(globs.some((glob) => glob.matches(bytes))).toBe(true);
     }
   };
-  fc.assert(fc.property(anyBytes, check), { seed: seedOf(), numRuns: 3_000 });
+  await fc.assert(fc.property(anyBytes, check), { seed: seedOf(), numRuns: 3_000 });
 });

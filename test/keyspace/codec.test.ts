@@ -1,4 +1,4 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { expect, test } from 'vitest';
 import { effectVersions, leaseVersions } from '../../src/base/versions.ts';
 import {
@@ -77,8 +77,8 @@ const effect: fc.Arbitrary<Effect> = fc.oneof(
   fc.record({ kind: fc.constantFrom('raise-token', 'token-ceiling'), token }),
 ) as fc.Arbitrary<Effect>;
 
-test('effects can be encoded and decoded', () => {
-  fc.assert(
+test('effects can be encoded and decoded', async () => {
+  await fc.assert(
     fc.property(fc.array(effect, { maxLength: 20 }), (effects) => {
       expect(decodeEffects(encodeEffects(effects))).toEqual(effects);
     }),

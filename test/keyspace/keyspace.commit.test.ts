@@ -1,4 +1,4 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { describe, expect, test } from 'vitest';
 import { CommittedState } from '../../src/keyspace/committed-state.ts';
 import { decodeEffects, encodeEffects } from '../../src/keyspace/effect.ts';
@@ -231,8 +231,8 @@ describe('the idle time of a key', () => {
 });
 
 describe('a keyspace', () => {
-  test('behaves like the model, in every layer and on a follower', () => {
-    fc.assert(
+  test('behaves like the model, in every layer and on a follower', async () => {
+    await fc.assert(
       fc.property(fc.array(step, { maxLength: 60 }), (steps) => {
         const trio = new Trio();
         for (const one of steps) {
@@ -244,7 +244,7 @@ describe('a keyspace', () => {
     );
   });
 
-  test('returns every key that exists throughout a whole SCAN at least once', () => {
+  test('returns every key that exists throughout a whole SCAN at least once', async () => {
     const inDatabase0 = change.map((one) => ({ ...one, db: 0 }));
     const scanned = fc.record({
       steps: fc.array(step, { maxLength: 20 }),
@@ -252,7 +252,7 @@ describe('a keyspace', () => {
       meanwhile: fc.array(fc.array(fc.oneof(inDatabase0, fc.constant({ kind: 'seal' } as const)))),
       count: fc.integer({ min: 1, max: 3 }),
     });
-    fc.assert(
+    await fc.assert(
       fc.property(scanned, ({ steps, keys, meanwhile, count }) => {
         const trio = new Trio();
         for (const one of steps) if (one.kind !== 'drop') trio.run(one);
@@ -290,8 +290,8 @@ describe('a keyspace', () => {
     );
   });
 
-  test('changes the version of a watched key when that key changes, and only then', () => {
-    fc.assert(
+  test('changes the version of a watched key when that key changes, and only then', async () => {
+    await fc.assert(
       fc.property(fc.array(step, { maxLength: 30 }), db, key, (steps, number, name) => {
         const trio = new Trio();
         for (const one of steps) trio.run(one);

@@ -1,4 +1,4 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { expect, test } from 'vitest';
 import { limits } from '../../src/base/limits.ts';
 import { packedGrantOf } from '../../src/keyspace/grant.ts';
@@ -23,8 +23,8 @@ const fields = fc.record({
   grant: text(40).map(packedGrantOf),
 });
 
-test('a row stores every field of its lease', () => {
-  fc.assert(
+test('a row stores every field of its lease', async () => {
+  await fc.assert(
     fc.property(fc.array(fc.tuple(fields, fields), { maxLength: 40 }), (pairs) => {
       const rows = new LeaseRows(3);
       const expected = new Map<number, Lease>();

@@ -1,4 +1,4 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { describe, expect, test } from 'vitest';
 import { limits } from '../../src/base/limits.ts';
 import { CommittedState } from '../../src/keyspace/committed-state.ts';
@@ -38,8 +38,8 @@ describe('the memory use of a keyspace', () => {
     value: text,
   });
 
-  test('equals the sum over all leases after any changes', () => {
-    fc.assert(
+  test('equals the sum over all leases after any changes', async () => {
+    await fc.assert(
       fc.property(fc.array(step), (steps) => {
         const { keyspace, commit } = keyspaceOf();
         for (const { kind, db, key, value } of steps) {

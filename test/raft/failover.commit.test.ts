@@ -73,7 +73,7 @@ class Group {
 
   run(ms: number): void {
     const { cluster } = this;
-    for (const endMs = this.#nowMs + ms; this.#nowMs < endMs; ) {
+    for (const endMs = this.#nowMs + ms; this.#nowMs < endMs;) {
       this.#startWork();
       this.#nowMs += 1;
       for (const act of this.#due.get(this.#nowMs) ?? []) act();

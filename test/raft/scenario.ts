@@ -203,7 +203,7 @@ function saveAll(cluster: Cluster): void {
 }
 
 function deliverAll(cluster: Cluster): void {
-  for (let packet = cluster.network.shift(); packet !== undefined; ) {
+  for (let packet = cluster.network.shift(); packet !== undefined;) {
     cluster.deliver(packet);
     packet = cluster.network.shift();
   }

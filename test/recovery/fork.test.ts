@@ -50,7 +50,7 @@ async function untilFileTimesAdvance(): Promise<void> {
     fs.writeFileSync(probe, 'x');
     return fs.statSync(probe).mtimeMs;
   };
-  for (const first = touch(); touch() === first; );
+  for (const first = touch(); touch() === first;);
 }
 
 test('a renamed folder is the original', async () => {

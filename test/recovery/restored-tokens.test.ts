@@ -1,4 +1,4 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { expect, test } from 'vitest';
 import { firstRestoredToken, tokenAfterFork } from '../../src/recovery/restored-tokens.ts';
 import { seedOf } from '../seed.ts';
@@ -7,10 +7,10 @@ const savedAtMs = Date.UTC(2027, 0, 1);
 const dayMs = 86_400_000;
 const saved = { lastToken: 1_000, tokensAbove: 0, savedAtMs };
 
-test('a later restore starts above all tokens that an earlier one can have granted', () => {
+test('a later restore starts above all tokens that an earlier one can have granted', async () => {
   const token = fc.integer({ min: 0, max: 2 ** 52 });
   const ms = fc.integer({ min: 0, max: 2_000 * dayMs });
-  fc.assert(
+  await fc.assert(
     fc.property(token, token, ms, ms, (lastToken, tokensAbove, ageMs, laterMs) => {
       const at = (nowMs: number) =>
         firstRestoredToken({ lastToken, tokensAbove, savedAtMs, nowMs });

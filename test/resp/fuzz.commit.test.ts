@@ -1,4 +1,4 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { expect, test } from 'vitest';
 import { requestOf } from '../harness/request.ts';
 import { seedOf } from '../seed.ts';
@@ -20,8 +20,8 @@ const fragment = fc.oneof(
 const stream = fc.array(fragment, { maxLength: 12 }).map((fragments) => fragments.join(''));
 const cuts = fc.array(fc.nat({ max: 400 }), { maxLength: 20 });
 
-test('parses the arguments that were sent', () => {
-  fc.assert(
+test('parses the arguments that were sent', async () => {
+  await fc.assert(
     fc.property(fc.array(request, { maxLength: 8 }), (requests) => {
       const { requests: parsed, violation } = parse([requests.map(requestOf).join('')]);
       expect(violation).toBeUndefined();
@@ -31,8 +31,8 @@ test('parses the arguments that were sent', () => {
   );
 });
 
-test('returns the same requests however the data is split into chunks', () => {
-  fc.assert(
+test('returns the same requests however the data is split into chunks', async () => {
+  await fc.assert(
     fc.property(stream, cuts, (bytes, offsets) => {
       const whole = parse([bytes]);
       const inPieces = parse(split(bytes, offsets));
@@ -44,8 +44,8 @@ test('returns the same requests however the data is split into chunks', () => {
   );
 });
 
-test('never returns more data than it received, even if a byte is corrupted', () => {
-  fc.assert(
+test('never returns more data than it received, even if a byte is corrupted', async () => {
+  await fc.assert(
     fc.property(
       fc.array(request, { minLength: 1, maxLength: 4 }),
       fc.nat(),

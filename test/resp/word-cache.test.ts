@@ -10,7 +10,7 @@ function decode(cache: WordCache, bytes: Uint8Array): string {
 }
 
 describe('WordCache', () => {
-  test('decodes any bytes correctly', () => {
+  test('decodes any bytes correctly', async () => {
     const cache = new WordCache();
     // Short words with few distinct bytes cause many collisions.
     const word = uint8Array({ minLength: 0, maxLength: 5, max: 2 });
@@ -18,11 +18,11 @@ describe('WordCache', () => {
     const check = (bytes: Uint8Array): void => {
       expect(decode(cache, bytes)).toBe(Buffer.from(bytes).toString('latin1'));
     };
-    assert(property(word, check), { seed, numRuns: 2_000 });
-    assert(property(any, check), { seed, numRuns: 2_000 });
+    await assert(property(word, check), { seed, numRuns: 2_000 });
+    await assert(property(any, check), { seed, numRuns: 2_000 });
   });
 
-  test('distinguishes words that map to the same cache entry', () => {
+  test('distinguishes words that map to the same cache entry', async () => {
     const cache = new WordCache();
     const lengths = constantFrom(4, 8, 12, 40);
     const check = (length: number, at: number, byte: number): void => {
@@ -31,10 +31,10 @@ describe('WordCache', () => {
       bytes[at % length] = byte;
       expect(decode(cache, bytes)).toBe(bytes.toString('latin1'));
     };
-    assert(property(lengths, nat(), integer({ min: 0, max: 255 }), check), { seed });
+    await assert(property(lengths, nat(), integer({ min: 0, max: 255 }), check), { seed });
   });
 
-  test('decodes only the given range', () => {
+  test('decodes only the given range', async () => {
     const cache = new WordCache();
     const check = (before: string, word: string, after: string): void => {
       const bytes = Buffer.from(before + word + after, 'latin1');
@@ -43,7 +43,7 @@ describe('WordCache', () => {
       expect(cache.decode(bytes, before.length, end)).toBe(expected);
     };
     const ascii = string({ unit: 'binary-ascii', maxLength: 14 });
-    assert(property(ascii, ascii, ascii, check), { seed });
+    await assert(property(ascii, ascii, ascii, check), { seed });
   });
 
   test('keeps cached words when the buffer is overwritten', () => {

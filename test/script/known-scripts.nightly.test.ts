@@ -1,4 +1,4 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { describe, expect, test } from 'vitest';
 import type { ByteString } from '../../src/base/byte-string.ts';
 import { limits } from '../../src/base/limits.ts';
@@ -119,7 +119,7 @@ interface Counts {
 }
 
 /** Compares the replies and effects of the native and the interpreted version of a script. */
-function compare(script: SourcedScript, counts?: Counts): fc.RunDetails<[State, Call, boolean]> {
+function compare(script: SourcedScript, counts?: Counts): Promise<void> {
   const find = (): SourcedScript => ({
     ...script,
     run: (...args) => {
@@ -137,7 +137,7 @@ function compare(script: SourcedScript, counts?: Counts): fc.RunDetails<[State, 
     const interpreted = outcomeOf(script.source, state, call, { findKnown: () => undefined });
     expect(native).toEqual(interpreted);
   });
-  return fc.check(property, { seed, numRuns: runsPerScript });
+  return fc.assert(property, { seed, numRuns: runsPerScript });
 }
 
 describe('the table of known scripts', () => {
@@ -171,13 +171,15 @@ describe('the table of known scripts', () => {
 });
 
 describe('a known script', () => {
-  test.each(sourced)('$name: has the same result natively and in the interpreter', (script) => {
-    const counts: Counts = { native: 0, replies: new Set() };
-    const details = compare(script, counts);
-    if (details.failed) throw new Error(fc.defaultReportMessage(details));
-    expect(counts.native).toBeGreaterThan(runsPerScript / 4);
-    expect(counts.replies.size).toBeGreaterThanOrEqual(2);
-  });
+  test.each(sourced)(
+    '$name: has the same result natively and in the interpreter',
+    async (script) => {
+      const counts: Counts = { native: 0, replies: new Set() };
+      await compare(script, counts);
+      expect(counts.native).toBeGreaterThan(runsPerScript / 4);
+      expect(counts.replies.size).toBeGreaterThanOrEqual(2);
+    },
+  );
 });
 
 const release = sourced.find(({ name }) => name === 'one-line release script');
@@ -238,9 +240,9 @@ describe('the comparison', () => {
     ],
   ];
 
-  test.each(wrong)('finds a native script that %s', (_what, script, run) => {
+  test.each(wrong)('finds a native script that %s', async (_what, script, run) => {
     if (script === undefined) throw new Error('the script is in the table');
-    expect(compare({ ...script, run }).failed).toBe(true);
+    await expect(compare({ ...script, run })).rejects.toThrow('Counterexample');
   });
 });
 

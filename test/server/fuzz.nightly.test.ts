@@ -1,4 +1,4 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { expect, test } from 'vitest';
 import { requestOf } from '../harness/request.ts';
 import { seedOf } from '../seed.ts';
@@ -34,7 +34,7 @@ const traffic = fc.array(fc.oneof({ weight: 5, arbitrary: request }, bytes), { m
 
 test('a session handles any input, and releases all resources when it closes', async () => {
   await fc.assert(
-    fc.asyncProperty(traffic, async (pieces) => {
+    fc.property(traffic, async (pieces) => {
       const server = new TestServer();
       const client = server.connect();
       for (const piece of pieces) client.send(piece);
@@ -68,7 +68,7 @@ const commandLine = fc.constantFrom(
 
 test('every pipelined request gets exactly one reply', async () => {
   await fc.assert(
-    fc.asyncProperty(fc.array(commandLine, { maxLength: 30 }), async (lines) => {
+    fc.property(fc.array(commandLine, { maxLength: 30 }), async (lines) => {
       const server = new TestServer();
       const client = server.connect();
       client.stream.end([...lines, 'RESET', 'ECHO end'].map((line) => `${line}\r\n`).join(''));
@@ -82,7 +82,7 @@ test('every pipelined request gets exactly one reply', async () => {
 
 test("replies don't depend on how the requests are split into chunks", async () => {
   await fc.assert(
-    fc.asyncProperty(
+    fc.property(
       fc.array(commandLine, { maxLength: 12 }),
       fc.array(fc.integer({ min: 1, max: 40 }), { minLength: 1, maxLength: 40 }),
       async (lines, sizes) => {
@@ -108,7 +108,7 @@ function topLevelReplies(text: string): string[] {
   const replies: string[] = [];
   let start = 0;
   let missing = 1;
-  for (let at = 0; at < text.length; ) {
+  for (let at = 0; at < text.length;) {
     const lineEnd = text.indexOf('\r\n', at) + 2;
     const length = Number(text.slice(at + 1, lineEnd - 2));
     missing -= 1;

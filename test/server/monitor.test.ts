@@ -71,7 +71,7 @@ describe('a monitoring client', () => {
     const { monitors } = server.services.observer;
     server.turn.deliveries.charge(limits.deliveryMicrosMax);
     const args = ['PING', 'x'.repeat(1024 * 1024)];
-    for (let bytes = 0; bytes <= 2 * limits.deliveryBytesMax && monitors.isActive; ) {
+    for (let bytes = 0; bytes <= 2 * limits.deliveryBytesMax && monitors.isActive;) {
       monitors.show(monitor.session, ping, args);
       bytes += args[1]?.length ?? 0;
     }

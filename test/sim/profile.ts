@@ -36,8 +36,7 @@ const changeKinds = ['add', 'remove', 'replace'] as const;
 const clockFaultKinds = ['wall-jump', 'absurd-clock', 'lost-token'] as const;
 
 export type FaultKind =
-  | (typeof faultKinds | typeof changeKinds | typeof clockFaultKinds)[number]
-  | 'rollback';
+  (typeof faultKinds | typeof changeKinds | typeof clockFaultKinds)[number] | 'rollback';
 
 /** The clients of a run, in addition to those that `Profile.clientCount` counts. */
 export interface Clients {

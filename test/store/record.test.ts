@@ -1,4 +1,4 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { describe, expect, test } from 'vitest';
 import { indexOf, replicaIdOf, termOf } from '../../src/raft/types.ts';
 import {
@@ -50,8 +50,8 @@ function sealed(appends: readonly Append[], offset = 0): Buffer {
 }
 
 describe('a record', () => {
-  test('is decoded as it was encoded', () => {
-    fc.assert(
+  test('is decoded as it was encoded', async () => {
+    await fc.assert(
       fc.property(fc.array(anAppend, { maxLength: 6 }), (appends) => {
         const bytes = sealed(appends);
         const head = readRecord(bytes, { segment: 3, offset: 0 }, salt);

@@ -377,7 +377,7 @@ describe('a checkpoint', () => {
     expect(left).toBeGreaterThan(0);
     expect(left).toBeLessThan(45_000);
     await reopened.checkpoint({ ...checkpointAt(3, {}), isObsolete });
-    for (let count = left; count > 0; ) {
+    for (let count = left; count > 0;) {
       // The digest confirms that the reader sees the state before or after a whole batch.
       const snapshot = await reopened.openSnapshot(0);
       count = -2;

@@ -1,4 +1,4 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { expect, test } from 'vitest';
 import { decodeText, displayText, quoteText } from '../../src/base/lossless-text.ts';
 import { createLogger } from '../../src/telemetry/logging.ts';
@@ -52,7 +52,7 @@ test('a message or stack trace with line breaks cannot look like another log lin
   expect(written[0]).toContain(' error one\n  two\\xe2\\x80\\xae\nError: a\n  b\\x1b\n    at ');
 });
 
-test('any bytes in a message or a detail are escaped, and can be recovered', () => {
+test('any bytes in a message or a detail are escaped, and can be recovered', async () => {
   const check = (bytes: string): void => {
     const text = decodeText(bytes);
     const [json, plain] = ['json', 'text'].map((format) => {
@@ -67,5 +67,5 @@ test('any bytes in a message or a detail are escaped, and can be recovered', () 
     const rest = plain?.replace(/^\S+ warn {2}/, '');
     expect(rest).toBe(`${displayText(text)} source="script" key=${quoteText(text)}`);
   };
-  fc.assert(fc.property(anyBytes, check), { seed: seedOf(), numRuns: 1_000 });
+  await fc.assert(fc.property(anyBytes, check), { seed: seedOf(), numRuns: 1_000 });
 });

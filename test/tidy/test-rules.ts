@@ -58,3 +58,16 @@ export const seededRandomness: Rule = (file) => {
   });
   return findings;
 };
+
+/** A test that doesn't await `fc.assert` ends before its property has run. */
+export const awaitedProperties: Rule = (file) => {
+  const findings: Finding[] = [];
+  walk(file.tree, (node) => {
+    if (node.type !== 'ExpressionStatement' || !isNode(node.expression)) return;
+    const { callee } = node.expression;
+    if (isNode(callee) && nameOf(callee.object) === 'fc' && nameOf(callee.property) === 'assert') {
+      findings.push(findingAt(file, node, "doesn't await fc.assert"));
+    }
+  });
+  return findings;
+};

@@ -1,4 +1,4 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { describe, expect, test } from 'vitest';
 import { FencepostError } from '../../src/base/errors.ts';
 import { FrameReader, frameHeaderBytes, frameOf } from '../../src/transport/peer-connection.ts';
@@ -27,8 +27,8 @@ function read(chunks: readonly Buffer[]): { readonly found: Buffer[]; readonly b
 const framesOf = (sent: readonly Buffer[]): Buffer => Buffer.concat(sent.map(frameOf));
 
 describe('frames', () => {
-  test('are decoded no matter how the data is split', () => {
-    fc.assert(
+  test('are decoded no matter how the data is split', async () => {
+    await fc.assert(
       fc.property(bodies, fc.array(fc.nat({ max: 400 }), { maxLength: 10 }), (sent, cuts) => {
         const bytes = framesOf(sent);
         const offsets = [0, ...cuts, bytes.length].sort((left, right) => left - right);
@@ -43,8 +43,8 @@ describe('frames', () => {
     );
   });
 
-  test('are not decoded after a changed byte', () => {
-    fc.assert(
+  test('are not decoded after a changed byte', async () => {
+    await fc.assert(
       fc.property(bodies, fc.nat(), fc.integer({ min: 1, max: 255 }), (sent, place, change) => {
         const bytes = framesOf(sent);
         const at = place % bytes.length;

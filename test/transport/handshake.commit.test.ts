@@ -1,5 +1,5 @@
 import { randomBytes } from 'node:crypto';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { describe, expect, test } from 'vitest';
 import { FencepostError } from '../../src/base/errors.ts';
 import { limits } from '../../src/base/limits.ts';
@@ -234,8 +234,8 @@ describe('a handshake', () => {
     expect(left.receive(answer).kind).toBe('invalid');
   });
 
-  test('fails if any byte is changed in transit', () => {
-    fc.assert(
+  test('fails if any byte is changed in transit', async () => {
+    await fc.assert(
       fc.property(
         fc.constantFrom('greeting', 'answer', 'claim', 'welcome'),
         fc.nat(),

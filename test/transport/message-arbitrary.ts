@@ -1,4 +1,4 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import type { Message } from '../../src/raft/message.ts';
 import { type EntryKind, indexOf, replicaIdOf, termOf } from '../../src/raft/types.ts';
 import type { OpaqueKind, Packet } from '../../src/transport/packet.ts';

@@ -1,4 +1,4 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { expect, test } from 'vitest';
 import { ByteWriter } from '../../src/base/byte-codec.ts';
 import { FencepostError } from '../../src/base/errors.ts';
@@ -7,8 +7,8 @@ import { decodeItems, writePacket } from '../../src/transport/packet.ts';
 import { anyMessage, anyPacket, runs } from './message-arbitrary.ts';
 import { decodeMessage, encodeMessage } from './single-message.ts';
 
-test('encoding and decoding a message returns the same message', () => {
-  fc.assert(
+test('encoding and decoding a message returns the same message', async () => {
+  await fc.assert(
     fc.property(anyMessage, (message) => {
       expect(decodeMessage(encodeMessage(message))).toEqual(message);
     }),
@@ -22,8 +22,8 @@ test('a heartbeat ends with the flag that nodes with protocol version 4 read', (
   expect([...bytes].slice(1)).toEqual([2, 5, 3, 0]);
 });
 
-test('a message with missing or extra bytes is invalid', () => {
-  fc.assert(
+test('a message with missing or extra bytes is invalid', async () => {
+  await fc.assert(
     fc.property(anyMessage, fc.nat(), (message, at) => {
       const bytes = encodeMessage(message);
       expect(() => decodeMessage(bytes.subarray(0, at % bytes.length))).toThrow(FencepostError);
@@ -33,8 +33,8 @@ test('a message with missing or extra bytes is invalid', () => {
   );
 });
 
-test('a message with changed bytes is decoded or rejected, without other errors', () => {
-  fc.assert(
+test('a message with changed bytes is decoded or rejected, without other errors', async () => {
+  await fc.assert(
     fc.property(anyMessage, fc.nat(), fc.nat({ max: 255 }), (message, at, byte) => {
       const bytes = encodeMessage(message);
       bytes[at % bytes.length] = byte;
@@ -45,8 +45,8 @@ test('a message with changed bytes is decoded or rejected, without other errors'
   );
 });
 
-test('a message does not share memory with the received data', () => {
-  fc.assert(
+test('a message does not share memory with the received data', async () => {
+  await fc.assert(
     fc.property(anyMessage, (message) => {
       const bytes = encodeMessage(message);
       const decoded = decodeMessage(bytes);
@@ -57,8 +57,8 @@ test('a message does not share memory with the received data', () => {
   );
 });
 
-test('the packets in a frame are decoded in order', () => {
-  fc.assert(
+test('the packets in a frame are decoded in order', async () => {
+  await fc.assert(
     fc.property(fc.array(anyPacket, { maxLength: 10 }), (packets) => {
       const writer = new ByteWriter(64);
       for (const packet of packets) writePacket(writer, packet);
@@ -69,14 +69,14 @@ test('the packets in a frame are decoded in order', () => {
   );
 });
 
-test('random bytes are decoded or rejected, without other errors', () => {
+test('random bytes are decoded or rejected, without other errors', async () => {
   const body = fc.uint8Array({ maxLength: 80 }).map((bytes) => Buffer.from(bytes));
   const likely = body.map((bytes) => {
     // Start with a valid item code, which random bytes rarely do.
     if (bytes.length > 0) bytes[0] = 1 + ((bytes[0] ?? 0) % 7);
     return bytes;
   });
-  fc.assert(
+  await fc.assert(
     fc.property(fc.oneof(body, likely), (bytes) => {
       decodedOrNone(() => decodeItems(bytes));
     }),

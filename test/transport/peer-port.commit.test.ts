@@ -1,4 +1,4 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { afterEach, describe, expect, test } from 'vitest';
 import { ByteWriter } from '../../src/base/byte-codec.ts';
 import { limits } from '../../src/base/limits.ts';
@@ -58,7 +58,7 @@ describe('a peer port', () => {
     const bytes = fc.uint8Array({ minLength: 1, maxLength: 200 });
     const startMs = performance.now();
     await fc.assert(
-      fc.asyncProperty(fc.boolean(), bytes, async (framed, body) => {
+      fc.property(fc.boolean(), bytes, async (framed, body) => {
         const stranger = await Stranger.connect(node.transport.address);
         stranger.write(framed ? frameOf(body, 0) : Buffer.from(body));
         await stranger.ended();
@@ -137,7 +137,7 @@ describe('a peer port', () => {
     const node = await openNode(2);
     const packets = fc.array(anyPacket, { minLength: 1, maxLength: 4 });
     await fc.assert(
-      fc.asyncProperty(packets, fc.nat(), fc.integer({ min: 1, max: 255 }), async (...changed) => {
+      fc.property(packets, fc.nat(), fc.integer({ min: 1, max: 255 }), async (...changed) => {
         const [sent, place, change] = changed;
         const countBefore = node.packets().length;
         const peer = await Stranger.linked(node.transport.address, 5);

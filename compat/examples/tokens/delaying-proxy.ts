@@ -57,7 +57,7 @@ export class DelayingProxy {
   #accept(client: Socket): void {
     const server = connect(this.#serverPort, '127.0.0.1');
     const reader = new RequestReader();
-    client.on('data', (chunk) => {
+    client.on('data', (chunk: Buffer) => {
       for (const request of reader.read(chunk)) {
         const delay = this.#delay;
         if (delay === undefined || !request.map(String).includes(delay.key)) continue;

@@ -17,7 +17,7 @@ export function readCallers(): Callers {
   const own = readProcess(process.pid);
   const processes = [`${process.pid}-${own.start}`];
   // A script outside this container has the id 0.
-  for (let pid = process.ppid; pid > 0; ) {
+  for (let pid = process.ppid; pid > 0;) {
     const { start, parent, isSubshell, words } = readProcess(pid);
     processes.push(`${pid}-${start}`);
     if (!isSubshell && !isWrapper(words)) break;

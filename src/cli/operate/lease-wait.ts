@@ -18,7 +18,7 @@ export function formatSeconds(seconds: number): string {
 /** Waits by the monotonic clock, and reports the remaining time. */
 export async function countDown(waitMs: number, print: (line: string) => void): Promise<void> {
   const endMs = performance.now() + waitMs;
-  for (let seconds = Math.ceil(waitMs / 1000); seconds > 0; ) {
+  for (let seconds = Math.ceil(waitMs / 1000); seconds > 0;) {
     print(`waiting for the old leases to expire: ${formatSeconds(seconds)} left`);
     const step = seconds > 60 ? 60 : 10;
     seconds -= seconds % step || step;

@@ -160,7 +160,7 @@ interface HelloOptions {
 
 function parseHelloOptions(args: readonly ByteString[]): HelloOptions | ErrorReply {
   const options: HelloOptions = { user: '' };
-  for (let at = 0; at < args.length; ) {
+  for (let at = 0; at < args.length;) {
     const name = args[at] ?? '';
     const [first, second] = args.slice(at + 1, at + 3);
     if (asciiUpper(name) === 'AUTH' && first !== undefined && second !== undefined) {

@@ -126,7 +126,7 @@ export function parseSetOptions(
     unit: undefined,
     expiry: '',
   };
-  for (let at = start; at < args.length; ) {
+  for (let at = start; at < args.length;) {
     const name = asciiUpper(args[at] ?? '');
     const value = args[at + 1];
     const unit = expiryUnits.get(name);

@@ -290,7 +290,7 @@ function scanLocks(
   options: readonly ByteString[],
 ): ReturnType<typeof scanLeases> {
   let firstPosition: number | undefined;
-  for (let next = cursor; ; ) {
+  for (let next = cursor; ;) {
     const step = scanLeases(context, next, options);
     if ('kind' in step) return step;
     const { position } = step;
@@ -321,7 +321,7 @@ function parseListOptions(options: readonly ByteString[]): ListOptions | ErrorRe
   let order: LockOrder | undefined;
   let limit: number | undefined;
   let search: string | undefined;
-  for (let at = 0; at < options.length; ) {
+  for (let at = 0; at < options.length;) {
     const word = asciiUpper(options[at] ?? '');
     const value = options[at + 1] ?? '';
     const isAlone = ['NOEXPIRY', 'WAITING', 'DETAILS', 'PAGED'].includes(word);

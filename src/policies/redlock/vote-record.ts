@@ -284,7 +284,7 @@ function append(list: ByteString, item: ByteString | number, separator = ','): B
 function numbersOf(text: ByteString = ''): readonly number[] {
   // `split` calls V8's runtime, which takes longer than reading these few numbers.
   const numbers: number[] = [];
-  for (let start = 0; start < text.length; ) {
+  for (let start = 0; start < text.length;) {
     const comma = text.indexOf(',', start);
     const end = comma < 0 ? text.length : comma;
     numbers.push(Number(text.slice(start, end)));

@@ -211,7 +211,7 @@ export class Lexer {
 
   /** Searches bracket by bracket, so that a long run of equals signs is read only once. */
   #findClosingBracket(level: number, start: number): number | undefined {
-    for (let at = this.#source.indexOf(']', start); at >= 0; ) {
+    for (let at = this.#source.indexOf(']', start); at >= 0;) {
       let next = at + 1;
       while (this.#source.charCodeAt(next) === EQUALS) next += 1;
       if (next === at + 1 + level && this.#source.charCodeAt(next) === CLOSE_BRACKET) return at;

@@ -7,13 +7,7 @@ import type { LuaTable } from './table.ts';
  * sees any other JavaScript value.
  */
 export type LuaValue =
-  | undefined
-  | boolean
-  | number
-  | string
-  | LuaTable
-  | LuaFunction
-  | LightUserdata;
+  undefined | boolean | number | string | LuaTable | LuaFunction | LightUserdata;
 
 /**
  * A function that is implemented in TypeScript. It may change `args`, and its caller may change the

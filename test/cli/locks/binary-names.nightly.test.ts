@@ -1,5 +1,5 @@
 import { spawnSync } from 'node:child_process';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { Redis } from 'ioredis';
 import { afterAll, beforeAll, beforeEach, expect, onTestFinished, test } from 'vitest';
 import { limits } from '../../../src/base/limits.ts';
@@ -52,7 +52,7 @@ function bytesOf(object: Record<string, string>, field: string): Buffer {
 }
 
 test('the client lists, inspects, forces, acquires and releases any name and owner', async () => {
-  const property = fc.asyncProperty(bytes, bytes, bytes, async (keyPrefix, name, owner) => {
+  const property = fc.property(bytes, bytes, bytes, async (keyPrefix, name, owner) => {
     const prefixed = new FencepostClient({ port: server.port, keyPrefix });
     const key = Buffer.concat([keyPrefix, name]);
     await redis.set(key, owner, 'PX', 60_000);
@@ -72,20 +72,20 @@ test('the client lists, inspects, forces, acquires and releases any name and own
   await fc.assert(property, { seed, numRuns: 60 });
 });
 
-test('--quoted-input reads every name as it is displayed', () => {
+test('--quoted-input reads every name as it is displayed', async () => {
   const property = fc.property(bytes, (name) => {
     const shown = displayText(decodeText(name)).replaceAll('\ufffd', '?');
     const expected = encodeText(decodeText(name).replaceAll('\ufffd', '?'));
     expect(encodeText(readArgument(shown, true))).toEqual(expected);
   });
-  fc.assert(property, { seed, numRuns: 2_000 });
+  await fc.assert(property, { seed, numRuns: 2_000 });
   for (const text of ['"a', '"\\x1"', '"a"b"', '"\\q"']) {
     expect(() => readArgument(text, true)).toThrow('--quoted-input');
   }
 });
 
 test('the command line lists, watches, inspects and forces any name and owner', async () => {
-  const names = fc.sample(bytes, { seed, numRuns: 40 }).map((name) => name.toString('hex'));
+  const names = (await fc.sample(bytes, { seed, numRuns: 40 })).map((name) => name.toString('hex'));
   const locks = [...new Set(['', ...names])].map((hex) => ({
     name: Buffer.from(hex, 'hex'),
     owner: Buffer.from(`ff${hex}`, 'hex'),

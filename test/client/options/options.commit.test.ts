@@ -50,7 +50,7 @@ async function openProxy(path?: string, isLost = (_request: Buffer) => false): P
     sockets.push(near, far);
     let dropsReply = false;
     near.on('error', () => {});
-    near.on('data', (request) => {
+    near.on('data', (request: Buffer) => {
       dropsReply ||= isLost(request);
       far.write(request);
     });

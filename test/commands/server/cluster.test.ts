@@ -1,5 +1,5 @@
 import { createHash } from 'node:crypto';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { describe, expect, test } from 'vitest';
 import { slotMapOf } from '../../../src/commands/server/cluster.ts';
 import { type ClusterView, slotRangeOf } from '../../../src/commands/server/cluster-view.ts';
@@ -32,7 +32,7 @@ function textOf(reply: string): string {
 }
 
 describe('the slot map', () => {
-  test('lists each slot once, with the leader of its partition if the leader is reachable', () => {
+  test('lists each slot once, with the leader of its partition if that is reachable', async () => {
     const nodeIds = [1, 2, 3, 4, 5];
     const group = fc.record({ leader: fc.integer({ min: 0, max: 5 }) });
     const property = fc.property(
@@ -61,7 +61,7 @@ describe('the slot map', () => {
         expect(slot).toBe(SLOT_COUNT);
       },
     );
-    fc.assert(property, { seed, numRuns: 40 });
+    await fc.assert(property, { seed, numRuns: 40 });
   });
 
   test('uses the same slot ranges as key routing', () => {

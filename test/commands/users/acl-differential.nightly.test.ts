@@ -1,4 +1,4 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { expect, test } from 'vitest';
 import { categories } from '../../../src/commands/users/categories.ts';
 import { seedOf } from '../../seed.ts';
@@ -167,7 +167,7 @@ compareWithRedis('ACL commands', cases, (askBoth) => {
 
   test('the same rules allow the same commands', async () => {
     await fc.assert(
-      fc.asyncProperty(rules, async (given) => {
+      fc.property(rules, async (given) => {
         const [own, theirs] = await askBoth([
           `ACL SETUSER dave ${given.join(' ')}`,
           ...requests.map((request) => `ACL DRYRUN dave ${request}`),

@@ -1,4 +1,4 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { describe, expect, test } from 'vitest';
 import { createCommandTable } from '../../../src/commands/command.ts';
 import { categories } from '../../../src/commands/users/categories.ts';
@@ -130,8 +130,8 @@ test('%RW~* replaces all other patterns, as ~* does', () => {
   }
 });
 
-test('the description of any user creates the same user again', () => {
-  fc.assert(
+test('the description of any user creates the same user again', async () => {
+  await fc.assert(
     fc.property(fc.array(rule, { maxLength: 12 }), (rules) => {
       // Invalid rules are left out, so that the others are tested in all combinations.
       let user = userOf('off');

@@ -1,4 +1,4 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { expect, test } from 'vitest';
 import { Collection, Draft } from '../../../src/keyspace/collections/collection.ts';
 import { seedOf } from '../../seed.ts';
@@ -12,8 +12,8 @@ const steps = fc.array(fc.tuple(fc.nat(9), fc.nat(400), fc.nat(30)), {
 
 const valuesOf = (list: Collection) => list.slice().map(({ value }) => value);
 
-test('every version of a list keeps its items, whatever happens to later versions', () => {
-  fc.assert(
+test('every version of a list keeps its items, whatever happens to later versions', async () => {
+  await fc.assert(
     fc.property(steps, (all) => {
       const versions: [Collection, string[]][] = [[new Collection('list'), []]];
       for (const [at, [kind, place, count]] of all.entries()) {
@@ -39,8 +39,8 @@ test('every version of a list keeps its items, whatever happens to later version
   );
 });
 
-test('a sorted set finds ranks, ranges and the changes between versions', () => {
-  fc.assert(
+test('a sorted set finds ranks, ranges and the changes between versions', async () => {
+  await fc.assert(
     fc.property(steps, (all) => {
       let set = new Collection('zset');
       const model = new Map<string, number>();

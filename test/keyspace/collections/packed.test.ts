@@ -1,4 +1,4 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { expect, test } from 'vitest';
 import { type Collection, Draft } from '../../../src/keyspace/collections/collection.ts';
 import {
@@ -26,8 +26,8 @@ function repacked(collection: Collection) {
   return unpack(leaseOf({ ...fields, type: collection.type, value: pack(collection) })).slice();
 }
 
-test('lists, sets and hashes keep their bytes and their order', () => {
-  fc.assert(
+test('lists, sets and hashes keep their bytes and their order', async () => {
+  await fc.assert(
     fc.property(fc.array(fc.tuple(text, text)), (pairs) => {
       const [hash, list, set] = [new Draft('hash'), new Draft('list'), new Draft('set')];
       for (const [name, value] of pairs) {
@@ -42,8 +42,8 @@ test('lists, sets and hashes keep their bytes and their order', () => {
   );
 });
 
-test('a sorted set keeps its exact scores and is sorted by score, then by member', () => {
-  fc.assert(
+test('a sorted set keeps its exact scores and is sorted by score, then by member', async () => {
+  await fc.assert(
     fc.property(fc.array(fc.tuple(text, score)), (pairs) => {
       const set = new Draft('zset');
       for (const [name, value] of pairs) set.setScore(name, value);

@@ -1,4 +1,4 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { expect, test } from 'vitest';
 import {
   compareScores,
@@ -40,24 +40,27 @@ function versionsOf(size: number, places: readonly number[]): Version[] {
   return versions;
 }
 
-test.each([0, 16, 17, 257, 4_100])('all versions of a tree of %i match sorted arrays', (size) => {
-  const places = fc.array(fc.nat(9_000), { minLength: 600, maxLength: 600 });
-  const property = fc.property(places, (all) => {
-    const versions = versionsOf(size, all);
-    for (const [at, [tree, model]] of versions.entries()) {
-      expect(idsOf(tree.slice(-1, tree.size + 1))).toBe(idsOf(model));
-      expect(model.every((element, rank) => tree.at(rank) === element)).toBe(true);
-      for (const [other, otherModel] of [
-        versions[at + 1],
-        versions[(7 * at) % versions.length],
-      ].filter((each) => each !== undefined)) {
-        const expected = [without(model, otherModel), without(otherModel, model)];
-        expect(tree.differences(other, compareScores).map(idsOf)).toEqual(expected.map(idsOf));
+test.each([0, 16, 17, 257, 4_100])(
+  'all versions of a tree of %i match sorted arrays',
+  async (size) => {
+    const places = fc.array(fc.nat(9_000), { minLength: 600, maxLength: 600 });
+    const property = fc.property(places, (all) => {
+      const versions = versionsOf(size, all);
+      for (const [at, [tree, model]] of versions.entries()) {
+        expect(idsOf(tree.slice(-1, tree.size + 1))).toBe(idsOf(model));
+        expect(model.every((element, rank) => tree.at(rank) === element)).toBe(true);
+        for (const [other, otherModel] of [
+          versions[at + 1],
+          versions[(7 * at) % versions.length],
+        ].filter((each) => each !== undefined)) {
+          const expected = [without(model, otherModel), without(otherModel, model)];
+          expect(tree.differences(other, compareScores).map(idsOf)).toEqual(expected.map(idsOf));
+        }
       }
-    }
-  });
-  fc.assert(property, { seed: seedOf(), numRuns: 2 });
-});
+    });
+    await fc.assert(property, { seed: seedOf(), numRuns: 2 });
+  },
+);
 
 test('the differences after one change take few comparisons in a large tree', () => {
   const elements = Array.from({ length: 50_000 }, (_, id) => elementOf('', '', id, id));

@@ -1,4 +1,4 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { expect, test } from 'vitest';
 import { assert } from '../../../src/base/errors.ts';
 import { shownReply } from '../../harness/small-client.ts';
@@ -176,8 +176,8 @@ function send(job: Job, patient: Patient): void {
   } while (isWatching);
 }
 
-test('a correct program gets no serious finding', () => {
-  fc.assert(
+test('a correct program gets no serious finding', async () => {
+  await fc.assert(
     fc.property(programs, (program) => {
       expect(new Run(program, false).play()).toEqual([]);
     }),
@@ -185,14 +185,14 @@ test('a correct program gets no serious finding', () => {
   );
 });
 
-test('a throttle with a constant value gets no serious finding, whichever client resets it', () => {
+test('a throttle with a constant value gets no serious finding, whoever resets it', async () => {
   const uses = fc.record({
     client: fc.constantFrom('billing', 'mailer', 'cron'),
     isReset: fc.boolean(),
     pauseMs: fc.constantFrom(0, 1_500),
   });
   const values = fc.constantFrom('true', '1', '', RANDOM_A);
-  fc.assert(
+  await fc.assert(
     fc.property(values, fc.array(uses, { minLength: 8 }), (value, all) => {
       const clinic = new Clinic();
       for (const { client, isReset, pauseMs } of all) {
@@ -207,8 +207,8 @@ test('a throttle with a constant value gets no serious finding, whichever client
 
 test.each(['script', 'DEL'] as const)(
   'a job that outlasts its lease gets one, released by %s',
-  (release) => {
-    const samples = fc.sample(programs, { seed: 1, numRuns: 60 });
+  async (release) => {
+    const samples = await fc.sample(programs, { seed: 1, numRuns: 60 });
     const isReported = (program: Program): boolean =>
       new Run(
         {

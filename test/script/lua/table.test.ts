@@ -1,4 +1,4 @@
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
 import { formatFixed, formatNumber, parseNumber } from '../../../src/script/lua/number-text.ts';
 import { LuaTable } from '../../../src/script/lua/table.ts';
@@ -16,8 +16,8 @@ const steps = fc.array(fc.tuple(keys, fc.option(fc.integer(), { nil: undefined }
 });
 
 describe('a table', () => {
-  it('stores the same values as a Map, returns each key once, and has a valid border', () => {
-    fc.assert(
+  it('stores the same values as a Map, returns each key once, and has a valid border', async () => {
+    await fc.assert(
       fc.property(steps, (changes) => {
         const table = new LuaTable();
         const model = new Map<LuaValue, number>();
@@ -55,8 +55,8 @@ describe('a table', () => {
 });
 
 describe('a number', () => {
-  it('is parsed exactly from exponential notation', () => {
-    fc.assert(
+  it('is parsed exactly from exponential notation', async () => {
+    await fc.assert(
       fc.property(fc.double({ noNaN: true }), (value) => {
         expect(parseNumber(value.toExponential(20))).toBe(value + 0);
       }),

@@ -112,7 +112,7 @@ test('leadership does not return to a node that has restarted with wrong data', 
   const wrong = cluster.node(1);
   // Just after a sample, the node has the most time before the next one.
   const lastSample = () => wrong.process?.partitions?.[1]?.samples.finished.at(-1);
-  for (const before = lastSample(); lastSample() === before; ) await cluster.wait(50);
+  for (const before = lastSample(); lastSample() === before;) await cluster.wait(50);
   plant(cluster, wrong, 'lost lease');
   for (let at = 0; at < 20; at += 1) await cluster.ask(wrong, ['SET', `key${at}`, 'x']);
   cluster.crash(wrong);

@@ -83,7 +83,7 @@ export class Caller {
   }
 
   async run(round: Round): Promise<void> {
-    for (let hasFailed = false; ; ) {
+    for (let hasFailed = false; ;) {
       const { usual, afterOutage } = pauseMsMax;
       await pause(this.#prng.below(hasFailed ? afterOutage : usual), round.signal);
       const named = await this.#service.current;

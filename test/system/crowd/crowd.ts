@@ -37,10 +37,7 @@ export interface CrowdReport {
 }
 
 type Excuse =
-  | 'chosen owner rejected'
-  | 'chosen owner in doubt'
-  | 'close timed out'
-  | 'closed in doubt';
+  'chosen owner rejected' | 'chosen owner in doubt' | 'close timed out' | 'closed in doubt';
 
 const callerCount = 300;
 

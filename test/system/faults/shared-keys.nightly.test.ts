@@ -144,7 +144,7 @@ interface DutyCycle {
  */
 async function throttleFollower(load: SharedLoad, { stopMs, runMs }: DutyCycle): Promise<void> {
   const node = group.server(follower);
-  for (const endMs = monotonicMs() + limits.leaderWaitMs + 1_000; monotonicMs() < endMs; ) {
+  for (const endMs = monotonicMs() + limits.leaderWaitMs + 1_000; monotonicMs() < endMs;) {
     node.signal('SIGSTOP');
     await elapse(stopMs);
     node.signal('SIGCONT');

@@ -194,7 +194,7 @@ const differenceReport = /has different data|disagree about the data/;
  * that finds no difference, so there is no event to wait for.
  */
 async function awaitComparisons(group: NodeGroup, load: MixedLoad): Promise<void> {
-  for (const endMs = monotonicMs() + 2.2 * limits.comparisonMs; monotonicMs() < endMs; ) {
+  for (const endMs = monotonicMs() + 2.2 * limits.comparisonMs; monotonicMs() < endMs;) {
     await Promise.all([load.progress(), elapse(1_000)]);
     await expectSameData(group);
   }
