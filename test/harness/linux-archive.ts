@@ -11,17 +11,30 @@ export const linuxFolder = `fencepost-${fencepostVersion}-linux-${process.arch}`
 export const linuxArchive = `${linuxFolder}.tar.gz`;
 
 /** Runs `npm run package` on the existing build. */
-export async function buildArchive(destination: string, node = findOfficialNode()): Promise<void> {
-  const args = ['bin/tools/package.js', destination, ...(node ? ['--node', node] : [])];
+export async function buildArchive(destination: string, node?: string): Promise<void> {
+  using scratch = fs.mkdtempDisposableSync(join(tmpdir(), 'fencepost-node-'));
+  const args = ['bin/tools/package.js', destination, '--node', node ?? copyNode(scratch.path)];
   await promisify(execFile)(process.execPath, args, { cwd: repositoryFolder() });
 }
 
 /** The Node.js that runs the tests may need libraries of its own. */
 export function findOfficialNode(): string | undefined {
-  const script = "import('./bin/tools/runtime.js').then((it) => it.getRuntime(process.execPath))";
+  const script = `import('./bin/tools/runtime.js')
+    .then((it) => it.getRuntime(process.execPath))
+    .catch(({ message }) => process.exit(message.includes('LICENSE') ? 0 : 1))`;
   return process.env.PATH?.split(delimiter)
     .map((folder) => join(folder, 'node'))
     .find((node) => findFailure([node, '-e', script], '', repositoryFolder()) === undefined);
+}
+
+/** Some installations omit the licence, so the copy has a stand-in. Returns `folder`. */
+function copyNode(folder: string): string {
+  const program = fs.realpathSync(findOfficialNode() ?? process.execPath);
+  const header = 'include/node/node_version.h';
+  fs.cpSync(program, join(folder, 'bin/node'));
+  fs.cpSync(join(program, '../..', header), join(folder, header));
+  fs.writeFileSync(join(folder, 'LICENSE'), 'Node.js has a licence, which this test lacks.\n');
+  return folder;
 }
 
 /** Writes the real launcher, and links to a build and to this Node.js. Returns the launcher. */
