@@ -3,7 +3,7 @@ import { expect, onTestFinished, test } from 'vitest';
 import { buildArchive, linuxArchive } from '../harness/linux-archive.ts';
 import { blocksOf, blockWith, oldBlocksOf, printedCommands } from '../harness/manual.ts';
 import { repositoryFolder } from '../harness/product.ts';
-import { buildRelease, lastRelease, packageFoldersOf } from '../harness/release-build.ts';
+import { buildRelease, lastRelease } from '../harness/release-build.ts';
 import { Guest } from './guest.ts';
 import { paths, shell } from './host.ts';
 import { Workers } from './workers.ts';
@@ -313,9 +313,8 @@ async function expectRestored(name: string, oldToken: number): Promise<void> {
 async function startLastRelease(): Promise<void> {
   const release = await buildRelease(lastRelease);
   await shell(`tar -xf ${paths.archive}
-    rm -r package/{bin,dist,deploy}
-    cp -r ${release}/{bin,dist,package.json} package
-    tar -C ${repositoryFolder()} -c ${packageFoldersOf(release).join(' ')} | tar -x -C package
+    rm -r package/{bin,dist,deploy,node_modules}
+    cp -r ${release}/{bin,dist,node_modules,package.json} package
     git -C ${repositoryFolder()} archive ${lastRelease} deploy | tar -x -C package
     find workstation -mindepth 1 -maxdepth 1 ! -name bin ! -name '*-linux-*' -exec rm -r {} +
     mv workstation/${linuxArchive} .`);

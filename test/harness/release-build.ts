@@ -1,5 +1,5 @@
 import { execFile } from 'node:child_process';
-import { existsSync, readFileSync } from 'node:fs';
+import { existsSync } from 'node:fs';
 import { cp, mkdir, mkdtemp, rename, rm, symlink } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
@@ -39,8 +39,8 @@ function findHistoryProblem(release: Release): string | undefined {
 }
 
 /**
- * Builds a release from this repository's history, once, and returns its folder. The folder is in
- * `node_modules/.cache`, so the release finds this checkout's packages unless it has its own.
+ * Builds a release from this repository's history, once, and returns its folder. It has the
+ * packages of its own lock file, except for those that its bundler takes from this checkout.
  */
 export async function buildRelease(release: Release): Promise<string> {
   const repository = repositoryFolder();
@@ -54,6 +54,9 @@ export async function buildRelease(release: Release): Promise<string> {
     const draft = await mkdtemp(join(cache, 'draft-'));
     try {
       await compile(release, draft);
+      await run('npm', ['ci', '--omit=dev', '--ignore-scripts', '--prefer-offline'], {
+        cwd: draft,
+      });
       await rename(draft, folder);
     } catch (failure) {
       // Another process may have finished the same build first.
@@ -62,23 +65,7 @@ export async function buildRelease(release: Release): Promise<string> {
       await rm(draft, { recursive: true, force: true });
     }
   }
-  if (!hasDependencies(folder)) {
-    await run('npm', ['ci', '--omit=dev', '--no-audit', '--no-fund'], { cwd: folder });
-  }
   return folder;
-}
-
-/**
- * Returns the folders of the packages that a release loads, relative to this checkout. Today's
- * archive may lack some of them.
- */
-export function packageFoldersOf(build: string): readonly string[] {
-  const namesIn = (folder: string): string[] => Object.keys(manifestIn(folder)?.dependencies ?? {});
-  const names = new Set(namesIn(build));
-  for (const name of names) {
-    for (const each of namesIn(join(repositoryFolder(), 'node_modules', name))) names.add(each);
-  }
-  return Array.from(names, (name) => `node_modules/${name}`);
 }
 
 const run = promisify(execFile);
@@ -111,29 +98,4 @@ async function bundle(folder: string, bundler: string): Promise<void> {
   } finally {
     await rm(outside, { recursive: true, force: true });
   }
-}
-
-/** Whether each dependency of a release is installed, in the major version that it asks for. */
-function hasDependencies(folder: string): boolean {
-  return Object.entries(manifestIn(folder)?.dependencies ?? {}).every(([name, range]) => {
-    const installed =
-      manifestIn(join(folder, 'node_modules', name)) ??
-      manifestIn(join(repositoryFolder(), 'node_modules', name));
-    return installed !== undefined && majorOf(installed.version) === majorOf(range);
-  });
-}
-
-interface Manifest {
-  readonly version: string;
-  readonly dependencies?: Readonly<Record<string, string>>;
-}
-
-function manifestIn(folder: string): Manifest | undefined {
-  const file = join(folder, 'package.json');
-  return existsSync(file) ? JSON.parse(readFileSync(file, 'utf8')) : undefined;
-}
-
-/** Below 1.0.0, the minor version counts as well. */
-function majorOf(version: string): string | undefined {
-  return /(0\.)?\d+/.exec(version)?.[0];
 }

@@ -1,6 +1,5 @@
 #!/bin/bash
-# images.sh CHECKOUT ARCHIVE OLD_BUILD OLD_PACKAGE... writes images.tar, with a pause image and two
-# of Fencepost.
+# images.sh CHECKOUT ARCHIVE OLD_BUILD writes images.tar, with a pause image and two of Fencepost.
 # The stage `docker` builds the real image. These have its launcher and variables, but only the few
 # programs that the pods use, because the guest would take minutes to unpack more.
 set -euo pipefail
@@ -38,8 +37,8 @@ tar -C new/opt/fencepost --strip-components 1 -xf "$archive" \
   --exclude '*.ts' --exclude '*.[cm]ts' --exclude '*.md' --exclude '*.map'
 sed -n '/^RUN printf/,/^  && install/p' "$checkout/deploy/Dockerfile" |
   sed 's/^RUN //; s#/usr/local/bin/fencepost#new&#; s#=node#=1000#; s# /data# new/data#' | sh
-tar -C "$old_build" -c --exclude '*.map' bin dist package.json | tar -C old/opt/fencepost -x
-tar -C "$checkout" -c --exclude '*.ts' --exclude '*.[cm]ts' --exclude '*.md' --exclude '*.map' "${@:4}" |
+tar -C "$old_build" -c --exclude '*.ts' --exclude '*.[cm]ts' --exclude '*.md' --exclude '*.map' \
+  bin dist node_modules package.json |
   tar -C old/opt/fencepost -x
 
 variables=$(sed -n '/ AS test$/,/^FROM /d; s/^ENV //p' "$checkout/deploy/Dockerfile" |

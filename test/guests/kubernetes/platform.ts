@@ -2,7 +2,7 @@ import fs from 'node:fs';
 import { join } from 'node:path';
 import { fencepostVersion } from '../../../src/telemetry/version.ts';
 import { fencepostCommand, repositoryFolder } from '../../harness/product.ts';
-import { buildRelease, lastRelease, packageFoldersOf } from '../../harness/release-build.ts';
+import { buildRelease, lastRelease } from '../../harness/release-build.ts';
 import { Guest, inGuest } from '../guest.ts';
 import { paths, quote, shell } from '../host.ts';
 
@@ -27,7 +27,7 @@ export async function startKubernetes(): Promise<void> {
   if (machine.isOn) return;
   const script = (name: string) => join(import.meta.dirname, name);
   const old = await buildRelease(lastRelease);
-  const sources = [repositoryFolder(), paths.archive, old, ...packageFoldersOf(old)];
+  const sources = [repositoryFolder(), paths.archive, old];
   await desk(`bash ${[script('images.sh'), ...sources].map(quote).join(' ')}`);
   await Promise.all([machine.boot(), desk(`bash ${quote(script('control-plane.sh'))}`)]);
   for (const file of [join(folder, 'kubeconfig'), script('worker.sh')]) await machine.copy(file);
