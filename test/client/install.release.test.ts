@@ -57,7 +57,8 @@ async function expectToWork(project: string, fencepost: string): Promise<void> {
       expect((await fetch(`${httpUrl}/${path}`)).status, path).toBe(200);
     }
     const piped = `printf 'lock a 60000\\nunlock a\\nlock a 60000\\n' | ${fencepost} shell`;
-    expect(await shell(project, piped, { FENCEPOST_NODES: node })).toMatch(/ 2\n$/);
+    const output = await shell(project, piped, { FENCEPOST_NODES: node });
+    expect(output.match(/ \d{13,14}$/gm), output).toHaveLength(2);
   } finally {
     // Yarn 4 passes only this signal on.
     await dev.end('SIGTERM');
@@ -246,7 +247,7 @@ describe.runIf(process.platform === 'linux')('without a network, and with an emp
       until global/bin/fencepost call EXISTS a > /dev/null 2>&1; do kill -0 $!; done
       global/bin/fencepost call KLOCK a me 60000
       node get.mjs`;
-    expect(await withoutNetwork(project, script)).toMatch(/\b1\n(200\n){5}$/);
+    expect(await withoutNetwork(project, script)).toMatch(/\b\d{13,14}\n(200\n){5}$/);
   });
 
   test('an archive that lacks a dependency fails to install', async () => {
