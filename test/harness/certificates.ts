@@ -18,17 +18,9 @@ export class TestAuthority {
   readonly #key = join(this.folder, 'ca.key');
 
   constructor() {
-    openssl(
-      'req',
-      '-x509',
-      ...newKey,
-      '-subj',
-      '/CN=Test',
-      '-keyout',
-      this.#key,
-      '-out',
-      this.cert,
-    );
+    // Python's strict checks refuse a CA without a key usage.
+    const subject = ['-subj', '/CN=Test', '-addext', 'keyUsage=critical,keyCertSign,cRLSign'];
+    openssl('req', '-x509', ...newKey, ...subject, '-keyout', this.#key, '-out', this.cert);
   }
 
   /** Issues a certificate for a server on loopback, and for a client with this name. */
