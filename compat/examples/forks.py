@@ -10,11 +10,15 @@ if sys.argv[3] != "nothing":
 import os
 import threading
 import traceback
+import warnings
 
 import gevent
 import redis
 from fencepost_lock import Locks
 from redis.exceptions import LockError
+
+# Python warns of every fork among threads, which is the subject of these cases.
+warnings.filterwarnings("ignore", "This process .* is multi-threaded", DeprecationWarning)
 
 port = int(sys.argv[2])
 observer, locks = redis.Redis(port=port), Locks(redis.Redis(port=port))

@@ -1,6 +1,6 @@
-import { existsSync, readdirSync, readFileSync } from 'node:fs';
+import { readFileSync } from 'node:fs';
 import { fileURLToPath } from 'node:url';
-import { buildDriver, reportSkipped } from '../adapters/driver-build.ts';
+import { buildDriver } from '../adapters/driver-build.ts';
 import { prepareEnvironment } from '../python/environment.ts';
 
 /** One of the files in `examples`, or redis-py's own `Lock` with the settings of its guide. */
@@ -39,7 +39,7 @@ export function prepareVariants(forms: readonly Form[]): readonly Form[] {
     ...prepareGo('9.8.0'),
     ...prepareGo('9.14.0'),
     ...prepareJava('5.0.0'),
-    ...forms.filter(({ form }) => form === 'java').flatMap(withVirtualThreads),
+    ...forms.filter(({ form }) => form === 'java').map(withVirtualThreads),
   ];
 }
 
@@ -70,7 +70,13 @@ export function prepareJava(version?: string): readonly Form[] {
   fetch.push(`-Dmdep.outputFile=${target}/classpath`);
   if (version !== undefined) fetch.push(`-Djedis.version=${version}`);
   const files = ['Driver.java', `${example}/src/main/java/fencepost/Locks.java`];
-  const build = ['javac', '--release', '17', '-cp', `@${target}/classpath`, '-d', target, ...files];
+  // Another test file may be loading the classes, so each one is replaced by a rename.
+  const steps = [
+    'new=$(mktemp -d "$0/new-XXXXXX") && javac --release 25 -cp "@$0/classpath" -d "$new" "$@"',
+    'mkdir -p "$0/fencepost" && mv "$new"/fencepost/* "$0/fencepost" && mv "$new"/*.class "$0"',
+    'rm -r "$new"',
+  ];
+  const build = ['sh', '-c', steps.join(' && '), target, ...files];
   const source = { language: title, requirement: 'java', fetch, build } as const;
   if (!buildDriver(source, new URL('./java/', import.meta.url).href)) return [];
   // The optimizing compiler would compete with the servers for CPU time.
@@ -88,18 +94,7 @@ function javaTarget(version = 'newest'): string {
   return pathOf(`java/target/${version}`);
 }
 
-/** Needs Java 21 or later among the installed JDKs, because the default one may be Java 17. */
-function withVirtualThreads({ form, command }: Form): readonly Form[] {
+function withVirtualThreads({ form, command }: Form): Form {
   const title = 'Java with virtual threads';
-  const folder = '/usr/lib/jvm';
-  const home = (existsSync(folder) ? readdirSync(folder) : []).find((name) => {
-    const file = `${folder}/${name}/release`;
-    const release = existsSync(file) ? readFileSync(file, 'utf8') : '';
-    return Number(/^JAVA_VERSION="(\d+)/m.exec(release)?.[1]) >= 21;
-  });
-  if (home !== undefined) {
-    return [{ title, form, command: [`${folder}/${home}/bin/java`, ...command.slice(1)] }];
-  }
-  reportSkipped(`${title}, which needs Java 21 in ${folder}`);
-  return [];
+  return { title, form, command: command.toSpliced(1, 0, '-Dvirtual=true') };
 }

@@ -1,4 +1,4 @@
-"""A Fencepost lock for threads or gevent. Copy this file. It needs Python 3.10+, redis-py 5 to 8.
+"""A Fencepost lock for threads or gevent. Copy this file. It needs Python 3.15+, redis-py 5 to 8.
 
 `Locks.hold` hands a `_Call` to the one thread of its `_Session`. That thread moves bytes between a
 socket and the `_Protocol`, which takes each call through its steps. Fencepost's manual has the
@@ -17,7 +17,7 @@ import threading
 import time
 import weakref
 from collections import deque
-from collections.abc import Iterator
+from collections.abc import Generator
 from concurrent.futures import CancelledError
 from contextlib import contextmanager, suppress
 from functools import partial
@@ -89,7 +89,7 @@ class Locks:
     @contextmanager
     def hold(
         self, name: str, *, ttl: float = 30, wait: float = 30, stop: threading.Event | None = None
-    ) -> Iterator[Lease]:
+    ) -> Generator[Lease]:
         """Waits in the lock's queue, and extends the lease until the block ends.
 
         Times are in seconds, and `wait=0` tries once. Raises `LockError` if the lock stays taken,
@@ -116,13 +116,13 @@ class Locks:
         if self._session:
             self._session.close()
 
-    def __enter__(self) -> "Locks":
+    def __enter__(self) -> Locks:
         return self
 
     def __exit__(self, *_: object) -> None:
         self.close()
 
-    def _get_session(self) -> "_Session":
+    def _get_session(self) -> _Session:
         if self._session and self._session.is_ours() and not self._is_closed:
             return self._session
         with self._mutexes.setdefault(os.getpid(), threading.RLock()):
@@ -135,7 +135,7 @@ class Locks:
 
 
 # A call's step is the command that it needs a result for, or one of three states without any.
-_Step = Literal["new", "KLOCK", "granted", "KEXTEND", "KUNLOCK", "over"]
+type _Step = Literal["new", "KLOCK", "granted", "KEXTEND", "KUNLOCK", "over"]
 
 
 class _Call:

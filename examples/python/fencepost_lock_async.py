@@ -1,4 +1,4 @@
-"""A Fencepost lock for asyncio. Copy this file. It needs Python 3.11.3+ and redis-py 5 to 8.
+"""A Fencepost lock for asyncio. Copy this file. It needs Python 3.15+ and redis-py 5 to 8.
 
 `Locks.hold` hands a `_Call` to the `_Session` of its event loop. The session moves bytes between a
 socket and the `_Protocol`, which takes each call through its steps. Both use callbacks, because the
@@ -16,7 +16,7 @@ import struct
 import sys
 import time
 from collections import deque
-from collections.abc import AsyncGenerator, AsyncIterator
+from collections.abc import AsyncGenerator
 from contextlib import asynccontextmanager, suppress
 from functools import partial
 from itertools import count
@@ -71,7 +71,7 @@ class Locks:
         self._is_closed = False
 
     @asynccontextmanager
-    async def hold(self, name: str, *, ttl: float = 30, wait: float = 30) -> AsyncIterator[Lease]:
+    async def hold(self, name: str, *, ttl: float = 30, wait: float = 30) -> AsyncGenerator[Lease]:
         """Waits in the lock's queue, and extends the lease until the block ends.
 
         Times are in seconds, and `wait=0` tries once. Raises `LockError` if the lock stays taken,
@@ -106,13 +106,13 @@ class Locks:
             await entry[0].close()
         self._sessions.clear()  # Other event loops close their own sessions.
 
-    async def __aenter__(self) -> "Locks":
+    async def __aenter__(self) -> Locks:
         return self
 
     async def __aexit__(self, *_: object) -> None:
         await self.aclose()
 
-    async def _get_session(self) -> "_Session":
+    async def _get_session(self) -> _Session:
         if self._is_closed:
             raise RuntimeError(_CLOSED)
         key = (os.getpid(), asyncio.get_running_loop())
@@ -124,7 +124,7 @@ class Locks:
         return self._sessions[key][0]
 
 
-async def _keep_open(pool: Any) -> AsyncGenerator["_Session", None]:
+async def _keep_open(pool: Any) -> AsyncGenerator[_Session]:
     """asyncio closes a generator at the end of `asyncio.run`, or once nothing refers to it."""
     session = _Session(pool)
     try:
@@ -134,7 +134,7 @@ async def _keep_open(pool: Any) -> AsyncGenerator["_Session", None]:
 
 
 # A call's step is the command that it needs a result for, or one of three states without any.
-_Step = Literal["new", "KLOCK", "granted", "KEXTEND", "KUNLOCK", "over"]
+type _Step = Literal["new", "KLOCK", "granted", "KEXTEND", "KUNLOCK", "over"]
 
 
 class _Call:
@@ -467,7 +467,7 @@ class _Session:
         finally:
             await connection.disconnect(nowait=True)
 
-    def _end_connecting(self, task: "asyncio.Task[None]") -> None:
+    def _end_connecting(self, task: asyncio.Task[None]) -> None:
         self._connecting = None
         if not task.cancelled() and isinstance(error := task.exception(), Exception):
             self.fail(error)

@@ -19,8 +19,8 @@ import redis.clients.jedis.HostAndPort;
 import redis.clients.jedis.RedisProtocol;
 
 /**
- * Runs examples/java for the tests in compat/examples, which describe its interface. On Java 21 or
- * later, each caller is a virtual thread.
+ * Runs examples/java for the tests in compat/examples, which describe its interface. With
+ * -Dvirtual=true, each caller is a virtual thread.
  */
 public class Driver {
   record Settings(String mode, String host, List<Integer> ports, String name, String user,
@@ -166,16 +166,7 @@ public class Driver {
   }
 
   static Thread start(Runnable task) {
-    if (Runtime.version().feature() < 21) {
-      var thread = new Thread(task);
-      thread.start();
-      return thread;
-    }
-    try {
-      return (Thread) Thread.class.getMethod("startVirtualThread", Runnable.class).invoke(0, task);
-    } catch (ReflectiveOperationException failure) {
-      throw new IllegalStateException(failure);
-    }
+    return (Boolean.getBoolean("virtual") ? Thread.ofVirtual() : Thread.ofPlatform()).start(task);
   }
 
   static void report(long id, String event, Map<String, Object> fields) {

@@ -1,5 +1,5 @@
 // Package fencepost runs jobs under Fencepost locks. Copy this file into your project.
-// It needs Go 1.24 or later, and go-redis 9.8 or later.
+// It needs Go 1.27 or later, and go-redis 9.8 or later.
 //
 // The manual's page docs/design/lock-contract.md gives the reasons for the rules in this file.
 package fencepost
@@ -236,8 +236,7 @@ func (s *lease) end() error {
 
 // trust counts from the sending of a command, and leaves a tenth of the time for clock drift.
 func (s *lease) trust(sentAt time.Time, ttl time.Duration) {
-	end := sentAt.Add(ttl - ttl/10)
-	s.trustEnd.Store(&end)
+	s.trustEnd.Store(new(sentAt.Add(ttl - ttl/10)))
 }
 
 func (s *lease) isLost() bool {
@@ -559,7 +558,7 @@ var refusedLogin = regexp.MustCompile(`\b(WRONGPASS|NOAUTH|NOPERM) `)
 // isTemporary returns whether another attempt, perhaps through another node, can succeed.
 func isTemporary(err error) bool {
 	// redis.Nil comes from a Sentinel that knows no master.
-	if reply := redis.Error(nil); errors.As(err, &reply) && reply != error(redis.Nil) {
+	if reply, ok := errors.AsType[redis.Error](err); ok && reply != error(redis.Nil) {
 		// A wait gets the refusal of a recovery period only at its end.
 		isRecovering := strings.HasPrefix(reply.Error(), "TRYAGAIN the server has recovered")
 		return temporaryReply.MatchString(reply.Error()) && !isRecovering
@@ -567,9 +566,10 @@ func isTemporary(err error) bool {
 	if refusedLogin.MatchString(err.Error()) {
 		return false
 	}
-	var netErr *net.OpError
-	isTLSAlert := errors.As(err, &netErr) && netErr.Op == "remote error"
-	return !isTLSAlert && !errors.As(err, new(*tls.CertificateVerificationError))
+	netErr, ok := errors.AsType[*net.OpError](err)
+	isTLSAlert := ok && netErr.Op == "remote error"
+	_, isUntrusted := errors.AsType[*tls.CertificateVerificationError](err)
+	return !isTLSAlert && !isUntrusted
 }
 
 func appendCommand(batch []byte, words ...string) []byte {

@@ -10,7 +10,7 @@ import redis.clients.jedis.util.JedisURIHelper;
  * the reaction to a loss, suspend the program with Ctrl-Z for five seconds.
  */
 public class Report {
-  public static void main(String[] args) throws InterruptedException {
+  void main() throws InterruptedException {
     // One node or a load balancer needs no further options. The URL can include TLS and a login,
     // as in rediss://app:password@host:7379.
     var url = URI.create(System.getenv().getOrDefault("FENCEPOST_URL", "redis://127.0.0.1:7379"));
@@ -28,14 +28,14 @@ public class Report {
     }
   }
 
-  static void writeReport(Locks.Lease lease) throws InterruptedException {
+  void writeReport(Locks.Lease lease) throws InterruptedException {
     for (int page = 1; page <= 5; page++) {
       if (lease.isLost()) {
-        System.out.println("stopping before page " + page);
+        IO.println("stopping before page " + page);
         return; // Closing the lease throws Locks.LostException.
       }
       // Pass the token with each write, so that your database can reject a former holder.
-      System.out.println("writing page " + page + " with token " + lease.token());
+      IO.println("writing page " + page + " with token " + lease.token());
       Thread.sleep(1_000);
     }
   }

@@ -28,8 +28,6 @@ import java.util.concurrent.ExecutionException;
 import java.util.concurrent.Future;
 import java.util.concurrent.ScheduledThreadPoolExecutor;
 import java.util.concurrent.Semaphore;
-import java.util.concurrent.locks.Condition;
-import java.util.concurrent.locks.ReentrantLock;
 import java.util.function.Supplier;
 import java.util.regex.Pattern;
 import redis.clients.jedis.CommandArguments;
@@ -47,7 +45,7 @@ import redis.clients.jedis.util.RedisOutputStream;
 import redis.clients.jedis.util.SafeEncoder;
 
 /**
- * Runs jobs under Fencepost locks. Copy this file into your project. It needs Java 17 or later, and
+ * Runs jobs under Fencepost locks. Copy this file into your project. It needs Java 25 or later, and
  * Jedis 5.0 or later. Create one Locks for your whole program: all callers share one connection,
  * which doesn't belong to your pool.
  *
@@ -92,10 +90,9 @@ public final class Locks implements AutoCloseable {
   private static final int RECONNECT_PAUSE_MS = 100;
   private static final int UNANSWERED_MAX = 500; // Further acquisitions would delay the holders.
 
-  /** Guards all state. Unlike `synchronized`, it pins no virtual thread. */
-  private final ReentrantLock mutex = new ReentrantLock();
+  /** Guards all state, and is notified when the counts change. */
+  private final Object mutex = new Object();
 
-  private final Condition countsChanged = mutex.newCondition();
   private final ScheduledThreadPoolExecutor timer =
       new ScheduledThreadPoolExecutor(1, task -> newThread("fencepost-timer", task));
   private final JedisClientConfig config;
@@ -158,7 +155,9 @@ public final class Locks implements AutoCloseable {
       for (var request : link.requests()) {
         if (request.isAcquisition()) request.reply.completeExceptionally(new ClosedException());
       }
-      while (callCount > jobCount) countsChanged.awaitUninterruptibly();
+      uninterruptibly(() -> {
+        while (callCount > jobCount) mutex.wait();
+      });
     });
     count(0, 0);
   }
@@ -167,7 +166,7 @@ public final class Locks implements AutoCloseable {
     boolean isUnused = lockedGet(() -> {
       callCount += calls;
       jobCount += jobs;
-      countsChanged.signalAll();
+      mutex.notifyAll();
       return isClosed && callCount == 0;
     });
     if (isUnused) {
@@ -321,7 +320,7 @@ public final class Locks implements AutoCloseable {
       if (needsRelease) {
         locked(() -> link.enqueue(release));
         var answered = new CountDownLatch(1);
-        release.reply.whenComplete((value, failure) -> answered.countDown());
+        release.reply.whenComplete((_, _) -> answered.countDown());
         long endMs = Clock.nowMs() + Math.min(ttlMs, RELEASE_MS);
         uninterruptibly(() -> answered.await(endMs - Clock.nowMs(), MILLISECONDS));
       }
@@ -360,7 +359,7 @@ public final class Locks implements AutoCloseable {
     }
 
     long value() {
-      var failure = reply.handle((value, error) -> error).join();
+      var failure = reply.handle((_, error) -> error).join();
       if (failure instanceof Error error) throw error;
       if (failure != null) throw (RuntimeException) failure;
       return reply.join();
@@ -728,24 +727,18 @@ public final class Locks implements AutoCloseable {
 
   /** The thread is a daemon, so that a Locks that isn't closed doesn't keep the program alive. */
   private static Thread newThread(String name, Runnable task) {
-    var thread = new Thread(task, name);
-    thread.setDaemon(true);
-    return thread;
+    return Thread.ofPlatform().name(name).daemon().unstarted(task);
   }
 
   private void locked(Runnable step) {
-    lockedGet(() -> {
+    synchronized (mutex) {
       step.run();
-      return null;
-    });
+    }
   }
 
   private <T> T lockedGet(Supplier<T> step) {
-    mutex.lock();
-    try {
+    synchronized (mutex) {
       return step.get();
-    } finally {
-      mutex.unlock();
     }
   }
 }
