@@ -19,7 +19,7 @@ if (isSkipped) {
   describeRails(extractSection('Rails with Sidekiq'));
   describeDjango(extractSection('Django with Celery'));
   const spring = extractSection('Spring');
-  for (const version of ['3.4.13', '4.0.0']) describeSpring(spring, version);
+  for (const version of ['3.4.13', '4.2.1']) describeSpring(spring, version);
   describeNest(extractSection('NestJS'));
 }
 

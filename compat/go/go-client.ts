@@ -14,6 +14,20 @@ export function buildGoDriver(): boolean {
   return buildDriver({ language: 'Go', requirement: 'go', fetch, build }, import.meta.url);
 }
 
+/** Compiles the driver program with another redislock. Returns undefined if it can't run. */
+export function buildRedislock(version: string): LockClient | undefined {
+  const [path, library] = [`${program}-redislock-${version}`, 'github.com/bsm/redislock'];
+  const steps = [
+    'mkdir -p bin && cp go.mod "$0.mod" && cp go.sum "$0.sum"',
+    `go get -modfile="$0.mod" ${library}@v${version}`,
+  ];
+  const fetch = ['sh', '-c', steps.join(' && '), path];
+  const build = ['go', 'build', `-modfile=${path}.mod`, '-o', path, '.'];
+  const source = { language: `redislock ${version}`, requirement: 'go', fetch, build } as const;
+  if (!buildDriver(source, import.meta.url)) return undefined;
+  return drivenClient({ name: 'redislock', version, protocol: 3, command: [path, 'redislock'] });
+}
+
 /** @param name the name of the library in main.go */
 export function goClient(
   name: string,

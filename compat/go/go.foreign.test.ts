@@ -6,7 +6,7 @@ import {
   describeDatabaseListInClusterMode,
   describeRedlockList,
 } from '../suites/redlock-list-suite.ts';
-import { buildGoDriver, goClient, inClusterMode } from './go-client.ts';
+import { buildGoDriver, buildRedislock, goClient, inClusterMode } from './go-client.ts';
 
 /* Tests lock libraries for Go. */
 
@@ -25,6 +25,12 @@ if (buildGoDriver()) {
 
   const redislock = describeGo('redislock', 'github.com/bsm/redislock');
   describeClusterClient(inClusterMode(redislock));
+  // Before 0.10, it locks with SET NX instead of MSETNX, and all its scripts are different.
+  const oldRedislock = buildRedislock('0.9.4');
+  if (oldRedislock !== undefined) {
+    describeLockClient(oldRedislock, import.meta.url, { listing: 'redislock-0.9.commands.txt' });
+    describeForwardedClient(oldRedislock);
+  }
 
   const rueidislock = describeGo('rueidislock', 'github.com/redis/rueidis', {
     extendsAutomatically: true,

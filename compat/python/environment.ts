@@ -25,7 +25,7 @@ export function prepareEnvironment(
   const file = `${folder}${name}.txt`;
   const create = ['python3', '-m', 'venv', path];
   const install = [python, '-m', 'pip', 'install', '--quiet', '--requirement', file];
-  const advice = 'it needs PyPI, and python3-venv on Debian';
+  const advice = 'it needs Python 3.15 and PyPI';
   const prepare = (): string | undefined =>
     (existsSync(`${path}/bin/pip`) ? undefined : findFailure(create, advice)) ??
     findFailure(install, advice);

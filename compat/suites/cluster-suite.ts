@@ -412,10 +412,13 @@ async function takeBefore(session: LockSession, name: string, deadlineMs: number
   }
 }
 
-/** Returns the number of SETs that clients have sent to each node, excluding forwarded ones. */
+/** Counts each node's SETs and MSETNXs (redislock 0.10), excluding forwarded ones. */
 async function setCounts(group: NodeGroup): Promise<readonly number[]> {
   const replies = await Promise.all(
     group.running.map((id) => group.ask(id, 'INFO', 'commandstats')),
   );
-  return replies.map((text) => Number(/^cmdstat_set:calls=(\d+)/m.exec(String(text))?.[1] ?? 0));
+  return replies.map((text) => {
+    const lines = [...String(text).matchAll(/^cmdstat_(?:set|msetnx):calls=(\d+)/gm)];
+    return lines.reduce((sum, [, calls]) => sum + Number(calls), 0);
+  });
 }

@@ -4,7 +4,7 @@
   <parent>
     <groupId>org.springframework.boot</groupId>
     <artifactId>spring-boot-starter-parent</artifactId>
-    <version>4.0.0</version>
+    <version>4.2.1</version>
     <relativePath/>
   </parent>
   <groupId>fencepost</groupId>
@@ -27,7 +27,7 @@
     <dependency>
       <groupId>net.javacrumbs.shedlock</groupId>
       <artifactId>shedlock-provider-redis-spring</artifactId>
-      <version>7.7.0</version>
+      <version>7.10.1</version>
     </dependency>
   </dependencies>
 </project>
