@@ -91,6 +91,7 @@ async function expectToKeepData(project: string, fencepost: string): Promise<voi
   for (const data of ['data', 'copy', 'restored']) {
     await serve(join(project, data), async () => {
       expect(await run('call GET kept')).toMatch(/me/);
+      if (data === 'copy') await run('cluster end-recovery');
       tokens.push(Number(/\d+$/m.exec(await run('call KLOCK next me 600000'))?.[0]));
     });
   }
