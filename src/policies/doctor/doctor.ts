@@ -333,8 +333,8 @@ export class Doctor implements LockWatcher, DoctorState {
     else this.#habits.set(patternIdOf(key), habits);
   }
 
-  #applyToLapses({ db, key, client, update, victim, cutToken }: Note): void {
-    if (update !== undefined) this.lapses.update(key, update);
+  #applyToLapses({ db, key, client, update, finding, victim, cutToken }: Note): void {
+    if (update !== undefined) this.lapses.update(key, update, finding);
     if (cutToken !== undefined) this.recent.mark({ token: cutToken }, 'cut');
     if (victim === undefined) return;
     const { owner, atMs, ending, reported, address = client.host } = victim;

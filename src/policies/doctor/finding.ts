@@ -42,7 +42,7 @@ export interface Evidence {
   readonly isPossible?: boolean;
   /** Set if its lease was stored without a condition; see `RecentRequests.isPlainValue`. */
   readonly isPlainValue?: boolean;
-  /** Set if it proves an earlier finding that was only possible, so that it isn't counted again. */
+  /** Set if it adds evidence to an earlier finding, so that it isn't counted again. */
   readonly isRepeated?: boolean;
   /** Set if the guard would have prevented it, on keys that suit the guard. */
   readonly fitsGuard?: boolean;

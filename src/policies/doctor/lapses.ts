@@ -6,6 +6,7 @@ import { grantedAtMs } from '../../keyspace/grant.ts';
 import { hashKey } from '../../keyspace/key-index.ts';
 import { type Lease, leaseOf } from '../../keyspace/lease.ts';
 import { findAcquirer, isSameClient, type Sender } from './client.ts';
+import type { Finding } from './finding.ts';
 import { GroupRates, groupOf } from './key-groups.ts';
 import type { Ending, LapseUpdate } from './note.ts';
 import { ownersOf } from './owners.ts';
@@ -26,8 +27,8 @@ export interface Lapse {
   readonly isShared: boolean;
   /** The log time until which it is remembered. */
   readonly untilMs: number;
-  /** How certain the finding about its end is, if there is one. `proven` closes the case. */
-  reported: 'possible' | 'proven' | undefined;
+  /** What the findings about its end have shown, if there are any. */
+  reported: Evidence | undefined;
   isReleased: boolean;
   /** Whether its owner has tried to acquire the lock again, or never knew that it had it. */
   isRetried: boolean;
@@ -36,6 +37,14 @@ export interface Lapse {
   /** The token of the last later lease that its holder has changed, or tried to. */
   metToken: number;
 }
+
+/**
+ * From the weakest to the strongest. A `harmless` finding proves that the holder was late, but no
+ * other lease had begun yet. `proven` closes the case.
+ */
+const evidences = ['possible', 'harmless', 'proven'] as const;
+
+export type Evidence = (typeof evidences)[number];
 
 export type NewLapse = Omit<Lapse, 'holder' | 'untilMs' | Learned>;
 type Learned = 'isReleased' | 'hasCommonOwner' | 'metToken';
@@ -72,6 +81,16 @@ interface KeyGroup {
 
 /** Measured memory use of a lapse, excluding its key, value and grant. */
 const lapseBytes = 700;
+
+/** A lapse gets one finding, and a further one only if that shows more than the last. */
+export function addsEvidence({ reported }: Lapse, evidence: Evidence): boolean {
+  return reported === undefined || evidences.indexOf(evidence) > evidences.indexOf(reported);
+}
+
+export function evidenceOf({ kind, isPossible, isOverlap }: Finding): Evidence {
+  if (isPossible) return 'possible';
+  return kind === 'late-holder' && !isOverlap ? 'harmless' : 'proven';
+}
 
 /** Returns the log time until which the holder of an ended lease may be lapsed. */
 export function rememberedUntilMs(lease: Lease): number {
@@ -178,10 +197,12 @@ export class Lapses {
     if (isVoid) this.#store(key, known.all.slice(0, -1));
   }
 
-  update(key: ByteString, update: LapseUpdate): void {
+  update(key: ByteString, update: LapseUpdate, finding?: Finding): void {
     const lapse = this.find(key)?.all.find((each) => isOf(each, update));
     if (lapse === undefined) return;
-    if (lapse.reported !== 'proven') lapse.reported = update.reported ?? lapse.reported;
+    // The format of a note has no `harmless`, so its finding shows that.
+    const evidence = finding === undefined ? update.reported : evidenceOf(finding);
+    if (evidence !== undefined && addsEvidence(lapse, evidence)) lapse.reported = evidence;
     lapse.isReleased ||= update.isReleased;
     lapse.isRetried ||= update.isRetried === true;
     lapse.metToken = Math.max(lapse.metToken, update.metToken ?? 0);

@@ -8,7 +8,7 @@ import { clientOf, findAcquirer, isSameClient, type Sender } from './client.ts';
 import type { Examination, Subject } from './examination.ts';
 import { type Finding, type FindingFields, type FindingKind, findingOf } from './finding.ts';
 import { findHandover, weightMax, withHandovers } from './habits.ts';
-import type { Lapse } from './lapses.ts';
+import { addsEvidence, evidenceOf, type Lapse } from './lapses.ts';
 import type { Ending, LapseUpdate, Note, Victim } from './note.ts';
 import { hasOwner, isExclusive, looksLikeData } from './owners.ts';
 import { looksRandom } from './random-owners.ts';
@@ -58,7 +58,10 @@ export class Reporter {
     let finding: Finding | undefined;
     // If another client has ended the lease, that client is to blame, and not the holder.
     if (lapse.ending !== 'expired') this.#reportLoss(suspicion, action, current);
-    else if (!this.#isExcused(suspicion)) finding = this.#lapsedFinding(suspicion, action, current);
+    else if (!this.#isExcused(lapse)) {
+      const found = this.#lapsedFinding(suspicion, action, current);
+      if (addsEvidence(lapse, evidenceOf(found))) finding = found;
+    }
     // A watchdog repeats its failed extension, and the replicas would learn nothing from that.
     if (finding === undefined && !isReleased) return;
     this.#update(lapse, { isReleased, metToken: current?.token }, { finding });
@@ -185,10 +188,10 @@ export class Reporter {
   }
 
   /** Returns whether the holder of an expired lease gets no finding for a lapsed request. */
-  #isExcused({ lapse, isProven }: Suspicion): boolean {
+  #isExcused(lapse: Lapse): boolean {
     // node-redlock releases after a failed attempt too, in case it has acquired some of the locks.
     if (lapse.isRetried) return true;
-    return !addsEvidence(lapse, isProven) || this.#mayBeInTime(lapse);
+    return lapse.reported === 'proven' || this.#mayBeInTime(lapse);
   }
 
   #mayBeInTime(lapse: Lapse): boolean {
@@ -239,7 +242,7 @@ export class Reporter {
     const isForeign = ending === 'flushed' || !isSameClient(endedBy, lapse.holder);
     const isProven = suspicion.isProven && isForeign;
     // An operator who uses KFORCE takes the lock away on purpose.
-    if (ending === 'forced' || !addsEvidence(lapse, isProven)) return;
+    if (ending === 'forced' || !addsEvidence(lapse, isProven ? 'proven' : 'possible')) return;
     // The clients of a cache delete each other's objects in turn.
     const mayBeCache = looksLikeData(lease.value) && current !== undefined && ending !== 'flushed';
     if (mayBeCache && !suspicion.isProven) return;
@@ -358,11 +361,6 @@ export class Reporter {
 /** Returns whether the lapse has a finding, and its holder has met this lease before. */
 function wasReportedAt(lapse: Lapse, lease: Lease): boolean {
   return lapse.reported !== undefined && lapse.metToken === lease.token;
-}
-
-/** A lapse gets one finding, and a second one only if that proves the first. */
-function addsEvidence({ reported }: Lapse, isProven: boolean): boolean {
-  return reported === undefined || (isProven && reported === 'possible');
 }
 
 function certaintyOf(finding: Finding | undefined): Victim['reported'] {

@@ -67,6 +67,22 @@ describe('a late holder', () => {
     expect(clinic.messages[0]).toMatch(/No other lease began meanwhile\.$/);
   });
 
+  test.for(['KEXTEND k a 1000', 'KUNLOCK k a'])(
+    'becomes serious with %s if another lease has begun since its first finding',
+    (line) => {
+      const clinic = new Clinic();
+      clinic.billing.say('KLOCK k a 1000');
+      clinic.wait(1_500).billing.say('KEXTEND k a 1000');
+      clinic.billing.say('KEXTEND k a 1000');
+      expect(clinic.summary()).toEqual(['late-holder billing 1']);
+      clinic.wait(300).mailer.say('KLOCK k b 60000');
+      clinic.wait(300).billing.say(line);
+      clinic.billing.say(line);
+      expect(clinic.summary()).toEqual(['late-holder billing 1 !']);
+      expect(clinic.messages.at(-1)).toMatch(/Then mailer took the lock\.$/);
+    },
+  );
+
   test('overlaps with a released lease, although another database has used the name since', () => {
     const clinic = new Clinic().handOver();
     for (const line of ['DEL k', 'SELECT 3', 'SET k c NX PX 1000', 'DEL k'])

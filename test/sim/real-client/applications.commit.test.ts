@@ -172,28 +172,6 @@ describe('negative control:', () => {
     expect(() => note(1_000_000)).not.toThrow();
   });
 
-  test.for([
-    ['no finding', [], true],
-    ['a finding that misses its successor', ['granted', 'noted'], true],
-    ['a finding from before its successor', ['noted', 'granted'], false],
-  ] as const)('a holder that has overlapped gets %s', ([, events, isViolation]) => {
-    const yes = () => true;
-    const options = { scheduler, excuses, wasFlawlessSince: yes, wasSparedSince: yes };
-    const checker = new BlameChecker({ ...options, abortsDryRuns: false });
-    const update = { token: 1, grant: 'w1' };
-    const note = { db: 0, key: 'job', update, finding: { kind: 'late-holder', isOverlap: false } };
-    checker.ended('job', { ...update, owner: 'a' } as never, false);
-    for (const event of [...events, 'granted']) {
-      if (event === 'granted') checker.granted('job', 'b');
-      else checker.noted(note as never);
-    }
-    const hold = grantOf('a', 0) as never;
-    checker.ending(hold);
-    checker.released(hold);
-    if (isViolation) expect(() => checker.finish()).toThrow('the doctor blames a holder');
-    else expect(() => checker.finish()).not.toThrow();
-  });
-
   /** Blames a holder that has stopped in time, and whose lease has expired after one second. */
   function blame(owner: string, isCalm: boolean, times: object): void {
     const clock = { nowMicros: 0 };

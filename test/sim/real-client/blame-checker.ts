@@ -24,8 +24,6 @@ interface Ended extends OwnedHold {
   readonly atMicros: number;
   readonly isForced: boolean;
   hasSuccessor: boolean;
-  /** Whether the doctor has reported its holder as late before the lock had a successor. */
-  hasHarmlessFinding: boolean;
 }
 
 const blamesNoOther = 'the doctor blames only a holder that has outlived its lease';
@@ -62,8 +60,7 @@ export class BlameChecker {
 
   ended(key: string, hold: OwnedHold, isForced: boolean): void {
     const atMicros = this.#options.scheduler.nowMicros;
-    const progress = { hasSuccessor: false, hasHarmlessFinding: false };
-    this.#ended.push({ ...hold, key, atMicros, isForced, ...progress });
+    this.#ended.push({ ...hold, key, atMicros, isForced, hasSuccessor: false });
   }
 
   acquired({ lock }: Hold): void {
@@ -98,14 +95,10 @@ export class BlameChecker {
 
   noted({ finding, update, ...named }: Note): void {
     const key = placeOf(named);
-    if (finding === undefined) return;
+    if (finding === undefined || !isSerious(finding)) return;
     const ended = this.#ended.findLast((each) => {
       return each.key === key && each.token === update?.token && each.grant === update.grant;
     });
-    if (!isSerious(finding)) {
-      if (ended?.hasSuccessor === false) ended.hasHarmlessFinding = true;
-      return;
-    }
     const describe = (): string => `${ended?.owner}: ${finding.message}`;
     check(ended !== undefined, blamesNoOther, describe);
     this.#blamedOwners.add(ended.owner);
@@ -141,13 +134,11 @@ export class BlameChecker {
   }
 
   finish(): void {
-    for (const { key, owner, wasGrantedAgain, hasHarmlessFinding } of this.#due) {
+    for (const { key, owner, wasGrantedAgain } of this.#due) {
       const invariant = 'the doctor blames a holder that has outlived its lease';
       const isBlamed = this.#blamedOwners.has(owner);
       // A delayed copy of the acquisition has begun a second lease, which the release ends in time.
       if (!isBlamed && wasGrantedAgain) this.#options.excuses.unblamedAfterSecondGrant += 1;
-      // A lease gets only one finding, so an earlier one hides the overlap.
-      else if (!isBlamed && hasHarmlessFinding) this.#options.excuses.unblamedAfterFinding += 1;
       else check(isBlamed, invariant, () => `${owner} on ${key}`);
     }
   }

@@ -25,7 +25,6 @@ const allowances = {
   callersBlamedUnaware: ['callerLocks', 0.005],
   /** The doctor has missed a holder that outlived its lease. */
   unblamedAfterSecondGrant: ['callerLocks', 0.002],
-  unblamedAfterFinding: ['callerLocks', 0.002],
   /** A caller in the queue was overtaken. */
   passedWithoutPlace: ['callersQueued', 0.05],
   passedWhileSilent: ['callersQueued', 0.05],
