@@ -201,6 +201,15 @@ export const clientMutants: readonly Mutant[] = [
     story: 'the client closes a connection, which still delivers an acquisition',
   },
   {
+    ...mutant('unwanted-grant-kept', 'the grant of a wait that has outlasted its release stays', {
+      file: link,
+      from: "copy.isQueued && copy.request.isSettled ? 'lost' : 'answered'",
+      to: "'answered'",
+    }),
+    catcher: 'story',
+    story: 'an old wait gets the lock after the release of a minimum hold',
+  },
+  {
     ...mutant(
       'late-release-forgotten',
       "a release isn't repeated if a resumed node has dropped it",

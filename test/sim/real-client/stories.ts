@@ -6,6 +6,7 @@ export const clientStories = {
     acquireLate('breaks'),
   'the client closes a connection, which still delivers an acquisition': () =>
     acquireLate('closes'),
+  'an old wait gets the lock after the release of a minimum hold': waitBeyondHold,
 } as const;
 
 const delayMs = 10_000;
@@ -32,6 +33,35 @@ async function acquireLate(ending: 'breaks' | 'closes'): Promise<void> {
     }
     first.break();
     await scene.wait(10_000);
+    if (scene.heldKeys.length > 0) throw new Error('no lock is held without a holder: job');
+  } finally {
+    scene.end();
+  }
+}
+
+/** Delays a wait until its caller's minimum hold has passed, and another client has the lock. */
+async function waitBeyondHold(): Promise<void> {
+  const scene = await Scene.start(1);
+  try {
+    const [app, other] = [await scene.open(), await scene.open()];
+    const options = { ttlMs: 600_000, waitMs: 100_000 };
+    const [first] = scene.connectionsOf(app);
+    if (first === undefined) throw new Error('the client has not connected');
+    // Because of this wait, the connection asks for results, and stays open until it has them.
+    const busy = await scene.run(other, (client) => client.acquire('busy', options));
+    const waiting = scene.begin(app, (client) => client.using('busy', options, async () => {}));
+    await scene.wait(100);
+    first.stall(delayMs * 1_000, 'requests');
+    first.stall(2 * delayMs * 1_000, 'replies');
+    const job = { ...options, minHoldMs: 300 };
+    await scene.run(app, (client) => client.using('job', job, async () => {}));
+    const next = await scene.run(other, (client) => client.acquire('job', options));
+    await scene.wait(delayMs - 1_000);
+    await scene.run(other, () => next.release());
+    if (!scene.heldKeys.includes('job')) throw new Error('the old wait has not got the lock');
+    await scene.wait(2 * delayMs);
+    await scene.run(other, () => busy.release());
+    await scene.finish(waiting);
     if (scene.heldKeys.length > 0) throw new Error('no lock is held without a holder: job');
   } finally {
     scene.end();
