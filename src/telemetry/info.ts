@@ -455,7 +455,8 @@ export class Statistics {
   countDoctorEvent({ finding, blocked }: DoctorEvent): void {
     if (blocked !== undefined) this.blockedCount += 1;
     if (finding === undefined) return;
-    this.findings.set(finding.kind, (this.findings.get(finding.kind) ?? 0) + 1);
+    const { kind, isRepeated } = finding;
+    if (!isRepeated) this.findings.set(kind, (this.findings.get(kind) ?? 0) + 1);
     if (isSerious(finding)) this.seriousFindingCount += 1;
     if (isSuspicion(finding)) this.suspicionCount += 1;
     if (isRedlockList(finding)) this.redlockListCount += 1;

@@ -236,3 +236,12 @@ test.skipIf(!checksRealTime)('long section names do not slow INFO down', () => {
   const [short, long] = [millisOf(16_000), millisOf(16_400)];
   expectRealTimeBelow(long / short, 5);
 });
+
+test('a finding that adds an overlap to an earlier one counts only as serious', () => {
+  const statistics = new Statistics();
+  for (const isOverlap of [false, true]) {
+    const finding = { kind: 'late-holder', isOverlap, isRepeated: isOverlap };
+    statistics.countDoctorEvent({ finding, blocked: undefined } as never);
+  }
+  expect([statistics.findings.get('late-holder'), statistics.seriousFindingCount]).toEqual([1, 1]);
+});

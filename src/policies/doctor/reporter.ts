@@ -33,8 +33,8 @@ type Draft = { -readonly [Name in keyof Note]?: Note[Name] };
 
 /**
  * Turns the conclusions of an `Examination` into notes. A note may carry a finding, and tells all
- * replicas what to remember, so that each lease is reported once, also after a failover. A finding
- * that was only possible is reported again if later evidence proves it.
+ * replicas what to remember, so that each lease is reported once, also after a failover. A lease
+ * is reported again only if later evidence proves a possible finding, or shows an overlap.
  */
 export class Reporter {
   readonly #request: Examination;
