@@ -28,7 +28,7 @@ export interface Lapse {
   /** The log time until which it is remembered. */
   readonly untilMs: number;
   /** What the findings about its end have shown, if there are any. */
-  reported: Evidence | undefined;
+  reported: EvidenceLevel | undefined;
   isReleased: boolean;
   /** Whether its owner has tried to acquire the lock again, or never knew that it had it. */
   isRetried: boolean;
@@ -44,7 +44,7 @@ export interface Lapse {
  */
 const evidences = ['possible', 'harmless', 'proven'] as const;
 
-export type Evidence = (typeof evidences)[number];
+export type EvidenceLevel = (typeof evidences)[number];
 
 export type NewLapse = Omit<Lapse, 'holder' | 'untilMs' | Learned>;
 type Learned = 'isReleased' | 'hasCommonOwner' | 'metToken';
@@ -83,11 +83,11 @@ interface KeyGroup {
 const lapseBytes = 700;
 
 /** A lapse gets one finding, and a further one only if that shows more than the last. */
-export function addsEvidence({ reported }: Lapse, evidence: Evidence): boolean {
+export function addsEvidence({ reported }: Lapse, evidence: EvidenceLevel): boolean {
   return reported === undefined || evidences.indexOf(evidence) > evidences.indexOf(reported);
 }
 
-export function evidenceOf({ kind, isPossible, isOverlap }: Finding): Evidence {
+export function evidenceOf({ kind, isPossible, isOverlap }: Finding): EvidenceLevel {
   if (isPossible) return 'possible';
   return kind === 'late-holder' && !isOverlap ? 'harmless' : 'proven';
 }
