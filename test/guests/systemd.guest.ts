@@ -137,20 +137,21 @@ test('eight commands replace two lost machines, and grant no held lock early', a
   await workers.untilUsed();
   const token = await acquire('survivor');
   await expect.poll(() => third.run('grep -rl survivor /var/lib/fencepost')).not.toBe('');
-  // Only the wait can protect this lock, because the survivor never hears of it.
+  // Only the recovery period can protect this lock, because the survivor never hears of it.
   for (const sender of [first, second]) await sender.run(`ip route add blackhole ${third.address}`);
   const ttlMs = 420_000;
   const request = `fencepost call --node ${first.address}:7379 KLOCK unknown holder ${ttlMs}`;
   await expect.poll(() => onWorkstation(request)).toContain('integer');
   const endMs = performance.now() + ttlMs;
   for (const machine of [first, second]) await machine.discard();
-  const rivalMs = workers.timeOfGrant('unknown');
+  const rivalMs = workers.timeOfGrant('unknown', ttlMs);
   await Promise.all([first, second].map(prepare));
 
-  const typed = blockWith('--from-survivors', 'recover').replace('30s', '7m');
+  const typed = blockWith('--from-survivors', 'recover');
   const printed = printedCommands(await onWorkstation(typed));
   expect(await onWorkstation('cat survivors.backup')).not.toContain('unknown');
-  expect(await onWorkstation(printed)).toMatch(/7m left.*10s left.*matches this folder/s);
+  expect(await onWorkstation(printed)).toContain('matches this folder');
+  expect(performance.now(), 'the lost lease outlasts the recovery').toBeLessThan(endMs);
   const commandCount = `. ./cluster.env\n${typed}${printed}`.split(/&&\s*|\n/).length;
   expect(commandCount).toBeLessThanOrEqual(8);
   const marginMs = (await rivalMs) - endMs;

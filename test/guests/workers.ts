@@ -29,8 +29,8 @@ export class Workers {
   }
 
   /** Keeps trying to acquire a lock. */
-  async timeOfGrant(name: string): Promise<number> {
-    while (this.#isRunning && !(await this.#call('KLOCK', name, 'rival', '1000')))
+  async timeOfGrant(name: string, ttlMs: number): Promise<number> {
+    while (this.#isRunning && !(await this.#call('KLOCK', name, 'rival', `${ttlMs}`)))
       await elapse(500);
     return performance.now();
   }
