@@ -27,7 +27,7 @@ image() {
 }
 
 cp "$GUESTS_FOLDER/root/usr/bin/busybox" pause
-programs=(/usr/bin/{sh,cat,date,head,ls,rm,sleep} /opt/node/bin/node)
+programs=(/usr/bin/{sh,cat,cp,date,head,ls,mv,rm,sleep,sync} /opt/node/bin/node)
 libraries=$(chroot "$GUESTS_FOLDER/slim" env LD_LIBRARY_PATH=/opt/node/lib ldd "${programs[@]}" | grep -oP '/\S+(?= \()' | sort -u)
 for file in "${programs[@]}" $libraries /etc/{passwd,group,nsswitch.conf}; do
   chroot "$GUESTS_FOLDER/slim" cat "$file" | install -D /dev/stdin "new$file"
