@@ -1,4 +1,4 @@
-import { ok, strictEqual } from 'node:assert';
+import { match, ok, strictEqual } from 'node:assert';
 import { rm, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { setTimeout as delay } from 'node:timers/promises';
@@ -142,6 +142,7 @@ export class Deployment {
     await this.#launch(2, 3);
     await this.#untilHealthy();
     strictEqual(await this.witness.ask('GET', 'written'), 'before the backup');
+    await this.#endRecovery();
   }
 
   /** Returns the end of each node's log. */
@@ -154,6 +155,16 @@ export class Deployment {
     await this.#balancer?.process.end('SIGKILL');
     await this.#group.stop();
     this.#firewall.close();
+  }
+
+  /** The programs' leases last ten minutes, so the recovery period would refuse them that long. */
+  async #endRecovery(): Promise<void> {
+    await delay(outageMs / 2);
+    const lock = ['KLOCK', 'recovered', 'me', '600000'];
+    const refused = await runFencepost(['call', ...this.#adminFlags(), ...lock]);
+    match(refused.stdout + refused.stderr, /TRYAGAIN/);
+    const ended = await runFencepost(['cluster', 'end-recovery', ...this.#adminFlags()]);
+    strictEqual(ended.code, 0, ended.stderr);
   }
 
   async #kill(...ids: readonly number[]): Promise<void> {
