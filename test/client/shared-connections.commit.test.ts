@@ -1,5 +1,5 @@
 import { getEventListeners } from 'node:events';
-import { afterAll, beforeAll, beforeEach, expect, onTestFinished, test } from 'vitest';
+import { afterAll, beforeAll, beforeEach, expect, onTestFinished, test, vi } from 'vitest';
 import { type ClientOptions, FencepostClient, LockTimeoutError } from '../../src/index.ts';
 import { LinkProxy } from '../harness/link-proxy.ts';
 import { Prng } from '../harness/prng.ts';
@@ -310,4 +310,18 @@ test('requests are not resent on a new connection once the old one replies again
   proxy.pass(true, true);
   await acquired;
   expect((await callsOf('klock')) - before).toBe(50);
+});
+
+test('a connection that ends with many unanswered commands causes no warning', async () => {
+  const warn = vi.spyOn(process, 'emitWarning');
+  onTestFinished(() => warn.mockRestore());
+  const { port, pass } = await openProxy();
+  const client = open({ port });
+  const id = String(await client.call('CLIENT', 'ID'));
+  pass(false, true);
+  const acquired = many(50, (at) => client.acquire(`${key}-${at}`, { ttlMs }));
+  expect(await witness.call('CLIENT', 'KILL', 'ID', id)).toBe(1);
+  pass(true, true);
+  await acquired;
+  expect(warn).not.toHaveBeenCalled();
 });

@@ -219,7 +219,7 @@ export class Connection {
     });
     this.#redis.on('connect', () => {
       this.#silentSinceMs = runtime.nowMs();
-      if (this.#keepsAlive === false) this.#redis.stream.unref();
+      if (this.#keepsAlive === false) this.#refSocket(false);
       this.#redis.stream.prependOnceListener('data', (chunk: Buffer) => {
         this.#hasReplied = chunk[0] !== tlsAlert;
         // ioredis takes this refusal for the reply to CLIENT SETNAME, whose errors it ignores.
@@ -283,8 +283,7 @@ export class Connection {
   /** Decides whether the connection keeps the process alive, instead of its pending replies. */
   keepAlive(isWanted: boolean): void {
     this.#keepsAlive = isWanted;
-    if (isWanted) this.#redis.stream?.ref();
-    else this.#redis.stream?.unref();
+    this.#refSocket(isWanted);
   }
 
   /** Collects commands for a single write, until the returned function is called. */
@@ -403,7 +402,7 @@ export class Connection {
     if (this.#pendingCount === 0) this.#silentSinceMs = runtime.nowMs();
     this.#pendingCount += 1;
     // ioredis creates the socket after the first command was queued.
-    if (this.#keepsAlive !== false) this.#redis.stream?.ref();
+    if (this.#keepsAlive !== false) this.#refSocket(true);
     try {
       const reply = await request();
       this.#user = findLoginUser(words) ?? this.#user;
@@ -420,8 +419,16 @@ export class Connection {
     } finally {
       this.#silentSinceMs = runtime.nowMs();
       this.#pendingCount -= 1;
-      if (this.#pendingCount === 0 && this.#keepsAlive !== true) this.#redis.stream?.unref();
+      if (this.#pendingCount === 0 && this.#keepsAlive !== true) this.#refSocket(false);
     }
+  }
+
+  /** On a destroyed socket, each call would add a listener, and Node.js warns of the eleventh. */
+  #refSocket(isWanted: boolean): void {
+    const { stream } = this.#redis;
+    if (stream === undefined || stream.destroyed) return;
+    if (isWanted) stream.ref();
+    else stream.unref();
   }
 
   /** Returns the reason why the connection failed before any reply, or else the failure. */
