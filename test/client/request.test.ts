@@ -32,7 +32,14 @@ function begin(other: keyof typeof others, isStale = false) {
   const wait = { endMs: 1_000, wasSent: true, onQueued() {}, isStale: () => isStale };
   const request = new PendingRequest([], [], { key: 'k', limitMs: 1_000, wait }, {} as RequestHost);
   const copyOf = ({ sentAtMs = 50, waitId = 1, isWorking = true }): Copy => {
-    return { request, link: { isWorking } as Link, sentAtMs, waitId, isQueued: false };
+    return {
+      request,
+      link: { isWorking } as Link,
+      sentAtMs,
+      waitId,
+      isQueued: false,
+      mayBeEarly: false,
+    };
   };
   if (others[other] !== undefined) request.addCopy(copyOf(others[other]));
   return { request, copyOf };

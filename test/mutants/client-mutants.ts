@@ -210,6 +210,15 @@ export const clientMutants: readonly Mutant[] = [
     story: 'an old wait gets the lock after the release of a minimum hold',
   },
   {
+    ...mutant('early-release-heeded', "a chosen owner's release counts although a grant followed", {
+      file: 'src/client/routing/request.ts',
+      from: 'other.mayBeEarly = true;',
+      to: ';',
+    }),
+    catcher: 'story',
+    story: "an old acquisition gets the lock while a chosen owner's release awaits its reply",
+  },
+  {
     ...mutant(
       'late-release-forgotten',
       "a release isn't repeated if a resumed node has dropped it",

@@ -110,7 +110,7 @@ export class Link {
       const waitMs = Math.ceil(Math.min(Math.max(wait.endMs - sentAtMs, 0), queueMsMax));
       args = [...args, 'WAIT', waitMs, 'ASYNC', waitId];
     }
-    const copy = { request, link: this, sentAtMs, waitId, isQueued: false };
+    const copy = { request, link: this, sentAtMs, waitId, isQueued: false, mayBeEarly: false };
     if (this.#unanswered.size === 0) this.#silentMs = 0;
     this.#unanswered.add(copy);
     request.addCopy(copy);

@@ -95,6 +95,8 @@ export interface Copy {
   /** The id after `ASYNC`; 0 without that option. */
   readonly waitId: number;
   isQueued: boolean;
+  /** Set if an acquisition on another link may have run after this copy of a release. */
+  mayBeEarly: boolean;
 }
 
 export type CopyResult = { readonly reply: unknown } | { readonly failure: unknown };
@@ -201,6 +203,7 @@ export class PendingRequest {
    * caller would ask again although its other copy is still in the queue.
    */
   heeds(copy: Copy, result: CopyResult): boolean {
+    if (copy.mayBeEarly && 'reply' in result) return false;
     // A newer copy counts even on a silent link, which may recover.
     const waitsElsewhere = this.copies.some(
       (other) => other.waitId > 0 && (other.link.isWorking || other.sentAtMs > copy.sentAtMs),
@@ -289,10 +292,24 @@ export class Trace {
   removeCopy(copy: Copy, outcome: Outcome): void {
     remove(this.#copies, copy);
     if (outcome === 'refused') this.runCount -= 1;
+    else if (this.#copies.length > 0) this.#doubtReleases(copy);
     if (outcome === 'abandoned') this.abandonedMs = runtime.nowMs();
     else if (outcome !== 'lost') return;
     this.hasLostCopy = true;
     this.onLostCopy?.();
+  }
+
+  /**
+   * Suppose that a silent link has a chosen owner's acquisition, so the release takes another link.
+   * If the acquisition ends before the release's reply, it may still have run second. No backlog
+   * follows such a release, so it is sent again, before the owner's next command can start.
+   */
+  #doubtReleases({ request: { options }, link }: Copy): void {
+    if (options.isRelease || options.lane === 'extensions') return;
+    for (const other of this.#copies) {
+      const { isRelease, abandonsCopies } = other.request.options;
+      if (isRelease && abandonsCopies && other.link !== link) other.mayBeEarly = true;
+    }
   }
 }
 

@@ -7,6 +7,8 @@ export const clientStories = {
   'the client closes a connection, which still delivers an acquisition': () =>
     acquireLate('closes'),
   'an old wait gets the lock after the release of a minimum hold': waitBeyondHold,
+  "an old acquisition gets the lock while a chosen owner's release awaits its reply":
+    acquireDuringRelease,
 } as const;
 
 const delayMs = 10_000;
@@ -62,6 +64,31 @@ async function waitBeyondHold(): Promise<void> {
     await scene.wait(2 * delayMs);
     await scene.run(other, () => busy.release());
     await scene.finish(waiting);
+    if (scene.heldKeys.length > 0) throw new Error('no lock is held without a holder: job');
+  } finally {
+    scene.end();
+  }
+}
+
+/** Delays an acquisition until the release has run, and the release's reply until after that. */
+async function acquireDuringRelease(): Promise<void> {
+  const scene = await Scene.start(1);
+  try {
+    const app = await scene.open();
+    const options = { ttlMs: 600_000, owner: `${app.name}:chosen` };
+    await scene.run(app, (client) => client.using('other', options, async () => {}));
+    const first = scene.connectionsOf(app).at(-1);
+    first?.stall(delayMs * 1_000, 'requests');
+    const acquired = scene.begin(app, (client) => client.acquire('job', options));
+    await scene.wait(delayMs - 400);
+    const lock = await scene.finish(acquired);
+    for (const each of scene.connectionsOf(app)) if (each !== first) each.stall(800_000, 'replies');
+    const released = scene.begin(app, () => lock.release());
+    await scene.wait(200);
+    if (scene.heldKeys.length > 0) throw new Error('the release has not run');
+    await scene.wait(400);
+    if (scene.heldKeys.length === 0) throw new Error('the old acquisition has not got the lock');
+    if (!(await scene.finish(released))) throw new Error('the release reports a lost lock');
     if (scene.heldKeys.length > 0) throw new Error('no lock is held without a holder: job');
   } finally {
     scene.end();
