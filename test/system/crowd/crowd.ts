@@ -48,7 +48,11 @@ const bounds = {
   /** Three nodes, three lanes, and up to three links in a lane. A client has 75 callers. */
   connectionsOfClient: 27,
   connectionsOpenedPerSecond: 15,
-  requestsOfCall: 40,
+  /**
+   * If a link closes with an acquisition, the backlog asks about 17 times for each of its two locks.
+   * Later faults can double that.
+   */
+  requestsOfCall: 80,
   meanRequestsOfCall: 5,
   excusedPercent: 2,
 };
@@ -126,6 +130,10 @@ class Crowd {
     for (const [name, bound] of Object.entries(bounds)) {
       const figure = Reflect.get(figures, name);
       if (figure > bound) violations.push(`${name} is ${figure}, and may be at most ${bound}`);
+    }
+    const owner = this.#findBusiestOwner();
+    if (figures.requestsOfCall > bounds.requestsOfCall) {
+      violations.push(`${owner} has sent${describeCommands(this.#traffic.commandsOf(owner))}`);
     }
     const all = [...holds.violations, ...violations];
     return { violations: all, events: Object.fromEntries(events), excused, figures };
@@ -225,14 +233,9 @@ class Crowd {
   }
 
   #describe(lease: Lease, fault: Fault | undefined): string {
-    const commands = this.#commandsOf(lease);
-    const connections = [...new Set(commands.map(({ connection }) => connection))];
-    const lines = commands.slice(-12).map(({ words, connection, sentMs, outcome, result }) => {
-      const where = `at ${Math.round(sentMs)} ms on connection ${connections.indexOf(connection)}`;
-      return `\n  ${where}: ${words.join(' ')}: ${outcome} ${result}`;
-    });
+    const commands = describeCommands(this.#commandsOf(lease).slice(-12));
     const after = `after the fault "${fault ?? 'none'}"`;
-    return `${lease.name} is held without a holder ${after}, by ${lease.owner}${lines.join('')}`;
+    return `${lease.name} is held without a holder ${after}, by ${lease.owner}${commands}`;
   }
 
   async #checkIncrements(): Promise<void> {
@@ -245,19 +248,27 @@ class Crowd {
   }
 
   #measure(excusedCount: number): CrowdReport['figures'] {
-    const { callCounts, events } = this.#stage;
+    const { events } = this.#stage;
     const callCount = events.get('started') ?? 0;
     const seconds = (monotonicMs() - this.#startMs) / 1_000;
     const most = (values: readonly number[]) => values.reduce((one, other) => Math.max(one, other));
-    const requestsOf = (owner: string) =>
-      this.#traffic.commandsOf(owner).length / (callCounts.get(owner) ?? 1);
     return {
       connectionsOfClient: most(this.#services.map((service) => service.connectionCountMax)),
       connectionsOpenedPerSecond: most(this.#services.map((each) => each.openedCount / seconds)),
-      requestsOfCall: most(this.#traffic.owners.map(requestsOf)),
+      requestsOfCall: this.#requestsPerCall(this.#findBusiestOwner()),
       meanRequestsOfCall: this.#traffic.count / callCount,
       excusedPercent: (100 * excusedCount) / callCount,
     };
+  }
+
+  #findBusiestOwner(): string {
+    return this.#traffic.owners.reduce((one, other) =>
+      this.#requestsPerCall(other) > this.#requestsPerCall(one) ? other : one,
+    );
+  }
+
+  #requestsPerCall(owner: string): number {
+    return this.#traffic.commandsOf(owner).length / (this.#stage.callCounts.get(owner) ?? 1);
   }
 }
 
@@ -272,4 +283,13 @@ async function listLeases(client: FencepostClient): Promise<readonly Lease[]> {
     leases.push(...holders.map(({ owner }) => ({ name, owner: String(owner) })));
   }
   return leases;
+}
+
+function describeCommands(commands: readonly Sent[]): string {
+  const connections = [...new Set(commands.map(({ connection }) => connection))];
+  const lines = commands.map(({ words, connection, sentMs, outcome, result }) => {
+    const where = `at ${Math.round(sentMs)} ms on connection ${connections.indexOf(connection)}`;
+    return `\n  ${where}: ${words.join(' ')}: ${outcome} ${result}`;
+  });
+  return lines.join('');
 }
