@@ -2,12 +2,14 @@ import { cp, mkdtemp, rm } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { afterAll, beforeAll, expect, test } from 'vitest';
+import { askOnce } from '../harness/connection.ts';
 import { expectRealTimeBelow } from '../harness/real-time.ts';
 import { median } from '../harness/statistics.ts';
 import { numberFromEnvironment, seedOf } from '../seed.ts';
 import type { Cluster } from './cluster.ts';
 import { type Fault, getFault } from './faults.ts';
 import type { ChaosOptions } from './options.ts';
+import { untilServed } from './recovery.ts';
 import { runChaos } from './run.ts';
 import { concludeFrom, describeVerdict } from './verdict.ts';
 
@@ -83,6 +85,11 @@ function resetDisks(): Fault {
       await cluster.end(cluster.nodeIds, 'SIGKILL');
       await copyOrRestore(cluster);
       await cluster.start(cluster.nodeIds);
+      // The copies begin a recovery period, which would refuse the lanes' locks for an hour.
+      await untilServed(cluster, cluster.partitionCount);
+      for (const place of cluster.places) {
+        await askOnce(place, ['FENCEPOST', 'END-RECOVERY'], 10_000);
+      }
     },
   };
 }
