@@ -1,7 +1,7 @@
 import { readFileSync } from 'node:fs';
-import { register } from 'node:module';
 import { argv, cpuUsage, hrtime, stdout } from 'node:process';
 import type { CatcherOptions } from './catcher.ts';
+import { registerEdits } from './edit-hook.ts';
 import { compiledPath, type Edit, findStale } from './mutant.ts';
 
 /** The task of one process. */
@@ -50,9 +50,7 @@ async function hunt(order: SearchTask): Promise<HuntResult> {
     const reason = findStale(text, edit);
     if (reason !== undefined) return { kind: 'stale', reason };
   }
-  if (edits.length > 0) {
-    register('./edit-hook.js', { parentURL: import.meta.url, data: { edits, root: root.href } });
-  }
+  if (edits.length > 0) registerEdits(edits, root);
   // Import this only now, because the hook edits modules only while they are loaded.
   const { openCatcher } = await import('./catcher.ts');
   const runSeed = await openCatcher(order.options);
