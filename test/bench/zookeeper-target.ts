@@ -18,6 +18,8 @@ export interface ZooKeeperOptions {
 const jar = '/usr/share/java/zookeeper.jar';
 /** Without a logger, a server that can't start doesn't say why. */
 const classPath = `${jar}:/usr/share/java/slf4j-simple.jar`;
+/** The package's own Java. On Java 25, three nodes can close the load's connections. */
+const java = '/usr/lib/jvm/default-java/bin/java';
 const startMsMax = 120_000;
 const statusMsMax = 2_000;
 
@@ -25,14 +27,14 @@ const statusMsMax = 2_000;
 export function findZooKeeperProblem(): string | undefined {
   return (
     findMissingFile(jar, 'zookeeper') ??
-    findFailure(['java', '--version'], 'Debian: default-jre-headless')
+    findFailure([java, '--version'], 'Debian: default-jre-headless')
   );
 }
 
 /** Returns the versions of ZooKeeper and of the JVM. */
 export function describeZooKeeper(): string {
   const versionOf = (...args: string[]): string =>
-    /\d[\d.]*/.exec(execFileSync('java', args, { encoding: 'utf8' }))?.[0] ?? 'unknown';
+    /\d[\d.]*/.exec(execFileSync(java, args, { encoding: 'utf8' }))?.[0] ?? 'unknown';
   const version = versionOf('-cp', jar, 'org.apache.zookeeper.version.VersionInfoMain');
   return `ZooKeeper ${version} on Java ${versionOf('--version')}`;
 }
@@ -97,5 +99,5 @@ async function launch(
   await writeFile(join(dataFolder, 'myid'), `${id}\n`);
   const flags = [`-Xmx${heapMibMax}m`, '-Dorg.slf4j.simpleLogger.defaultLogLevel=error'];
   const main = 'org.apache.zookeeper.server.quorum.QuorumPeerMain';
-  return new RunningProcess({ command: ['java', ...flags, '-cp', classPath, main, file] });
+  return new RunningProcess({ command: [java, ...flags, '-cp', classPath, main, file] });
 }
