@@ -111,10 +111,15 @@ export class Lease implements Leftover {
    * @returns undefined if it is no longer held
    */
   async extend({ token }: Confirmation, limitMs: number): Promise<Confirmation | undefined> {
-    const { names, owner, ttlMs } = this.options;
-    const patienceMs = Math.min(ttlMs / 6, 1_000);
-    const { trace, lane: spareLane } = this;
-    const options = { limitMs, patienceMs, trace, lane: 'extensions', spareLane } as const;
+    const { names, owner, ttlMs, holdMsMin } = this.options;
+    const options = {
+      limitMs,
+      patienceMs: Math.min(ttlMs / 6, 1_000),
+      trace: this.trace,
+      lane: 'extensions',
+      spareLane: this.lane,
+      mayUndoRelease: holdMsMin > 0,
+    } as const;
     const leaseMs = Math.max(ttlMs, this.#keptMs());
     const answers = await Promise.all(
       names.map((key) =>

@@ -203,11 +203,20 @@ export const clientMutants: readonly Mutant[] = [
   {
     ...mutant('unwanted-grant-kept', 'the grant of a wait that has outlasted its release stays', {
       file: link,
-      from: "copy.isQueued && copy.request.isSettled ? 'lost' : 'answered'",
-      to: "'answered'",
+      from: 'mayUndoRelease = copy.isQueued ||',
+      to: 'mayUndoRelease =',
     }),
     catcher: 'story',
     story: 'an old wait gets the lock after the release of a minimum hold',
+  },
+  {
+    ...mutant('late-extension-kept', 'an extension undoes the release of a minimum hold', {
+      file: lease,
+      from: 'mayUndoRelease: holdMsMin > 0',
+      to: 'mayUndoRelease: false',
+    }),
+    catcher: 'story',
+    story: 'an old extension runs after the release of a minimum hold',
   },
   {
     ...mutant('early-release-heeded', "a chosen owner's release counts although a grant followed", {

@@ -216,9 +216,10 @@ export class Link {
   }
 
   #finish(copy: Copy, reply: unknown): void {
-    // A minimum hold is released with KEXTEND, which ends no wait. So if no caller takes the grant
-    // of a queued wait, that grant may have come after the release.
-    const outcome = copy.isQueued && copy.request.isSettled ? 'lost' : 'answered';
+    // A minimum hold is released with KEXTEND, which stops no wait and no extension. So if no caller
+    // takes the result of one, it may have run after the release.
+    const mayUndoRelease = copy.isQueued || copy.request.options.mayUndoRelease;
+    const outcome = mayUndoRelease && copy.request.isSettled ? 'lost' : 'answered';
     copy.request.removeCopy(copy, reply === null ? 'refused' : outcome);
     if (copy.request.heeds(copy, { reply })) this.lane.host.answer(copy, reply);
     else this.lane.host.reroute(copy.request);

@@ -60,6 +60,8 @@ export interface RequestOptions {
    * that still have a copy of `trace` close. The request also rejects after `LATE`.
    */
   readonly abandonsCopies?: boolean;
+  /** Set for the extensions of a lease with a minimum hold, whose release only shortens it. */
+  readonly mayUndoRelease?: boolean;
   readonly trace?: Trace | undefined;
   readonly wait?: QueueWish | undefined;
 }
@@ -136,6 +138,8 @@ export class PendingRequest {
   #sentCount = 0;
   /** When it first ignored an old copy's error, since a node last queued its wait. */
   #ignoredErrorMs = Number.POSITIVE_INFINITY;
+  /** Only the first reply to a release says whether the caller's own lease was still held. */
+  #earlyAnswer: Pick<Answer, 'reply' | 'isRepeated'> | undefined = undefined;
   #limitTimer: Timer | undefined = undefined;
 
   constructor(words: Words, args: Words, options: RequestOptions, host: RequestHost) {
@@ -203,7 +207,10 @@ export class PendingRequest {
    * caller would ask again although its other copy is still in the queue.
    */
   heeds(copy: Copy, result: CopyResult): boolean {
-    if (copy.mayBeEarly && 'reply' in result) return false;
+    if (copy.mayBeEarly && 'reply' in result) {
+      this.#earlyAnswer ??= { reply: result.reply, isRepeated: this.#sentCount > 1 };
+      return false;
+    }
     // A newer copy counts even on a silent link, which may recover.
     const waitsElsewhere = this.copies.some(
       (other) => other.waitId > 0 && (other.link.isWorking || other.sentAtMs > copy.sentAtMs),
@@ -222,7 +229,8 @@ export class PendingRequest {
 
   answer({ link, sentAtMs, isQueued }: Copy, reply: unknown): void {
     if (this.isSettled) return;
-    this.#resolve({ reply, sentAtMs, isRepeated: this.#sentCount > 1, wasQueued: isQueued, link });
+    const answer = { reply, sentAtMs, isRepeated: this.#sentCount > 1, wasQueued: isQueued, link };
+    this.#resolve(Object.assign(answer, this.#earlyAnswer));
     this.#settle(link);
   }
 

@@ -7,8 +7,11 @@ export const clientStories = {
   'the client closes a connection, which still delivers an acquisition': () =>
     acquireLate('closes'),
   'an old wait gets the lock after the release of a minimum hold': waitBeyondHold,
-  "an old acquisition gets the lock while a chosen owner's release awaits its reply":
-    acquireDuringRelease,
+  'an old extension runs after the release of a minimum hold': extendBeyondHold,
+  "an old acquisition gets the lock while a chosen owner's release awaits its reply": () =>
+    acquireDuringRelease('held'),
+  "an old acquisition gets the lock after a chosen owner's release has found it lost": () =>
+    acquireDuringRelease('lost'),
 } as const;
 
 const delayMs = 10_000;
@@ -70,11 +73,33 @@ async function waitBeyondHold(): Promise<void> {
   }
 }
 
-/** Delays an acquisition until the release has run, and the release's reply until after that. */
-async function acquireDuringRelease(): Promise<void> {
+/** Delays an extension until its caller has released the lock, shortly before the hold's end. */
+async function extendBeyondHold(): Promise<void> {
   const scene = await Scene.start(1);
   try {
     const app = await scene.open();
+    const options = { ttlMs: 30_000, minHoldMs: 14_000 };
+    const lock = await scene.run(app, (client) => client.acquire('job', options));
+    await scene.wait(9_000);
+    const extensions = scene.connectionsOf(app).at(-1);
+    extensions?.stall(4_000_000, 'requests');
+    extensions?.stall(7_000_000, 'replies');
+    await scene.wait(3_500);
+    await scene.run(app, () => lock.release());
+    await scene.wait(2_500);
+    if (scene.heldKeys.length === 0) throw new Error('the old extension has not run');
+    await scene.wait(3_000);
+    if (scene.heldKeys.length > 0) throw new Error('no lock is held without a holder: job');
+  } finally {
+    scene.end();
+  }
+}
+
+/** Delays an acquisition until the release has run, and the release's reply until after that. */
+async function acquireDuringRelease(state: 'held' | 'lost'): Promise<void> {
+  const scene = await Scene.start(1);
+  try {
+    const [app, other] = [await scene.open(), await scene.open()];
     const options = { ttlMs: 600_000, owner: `${app.name}:chosen` };
     await scene.run(app, (client) => client.using('other', options, async () => {}));
     const first = scene.connectionsOf(app).at(-1);
@@ -82,13 +107,15 @@ async function acquireDuringRelease(): Promise<void> {
     const acquired = scene.begin(app, (client) => client.acquire('job', options));
     await scene.wait(delayMs - 400);
     const lock = await scene.finish(acquired);
+    if (state === 'lost') await scene.run(other, (client) => client.call('KFORCE', 'job', 'a test'));
     for (const each of scene.connectionsOf(app)) if (each !== first) each.stall(800_000, 'replies');
     const released = scene.begin(app, () => lock.release());
     await scene.wait(200);
     if (scene.heldKeys.length > 0) throw new Error('the release has not run');
     await scene.wait(400);
     if (scene.heldKeys.length === 0) throw new Error('the old acquisition has not got the lock');
-    if (!(await scene.finish(released))) throw new Error('the release reports a lost lock');
+    const wasHeld = await scene.finish(released);
+    if (wasHeld !== (state === 'held')) throw new Error(`release() returns ${wasHeld}`);
     if (scene.heldKeys.length > 0) throw new Error('no lock is held without a holder: job');
   } finally {
     scene.end();
