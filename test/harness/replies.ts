@@ -17,23 +17,18 @@ export function parseReply(bytes: ByteString): PlainReply {
 
 /** Returns the end of the reply that starts at `start`, or undefined if it is incomplete. */
 export function replyEnd(text: ByteString, start: number): number | undefined {
-  const lineEnd = text.indexOf('\r\n', start);
-  if (lineEnd === -1) return undefined;
-  const mark = text[start] ?? '';
-  const count = Number(text.slice(start + 1, lineEnd));
-  const afterLine = lineEnd + 2;
-  if ('$=!'.includes(mark)) {
-    if (count < 0) return afterLine;
-    const end = afterLine + count + 2;
-    return end <= text.length ? end : undefined;
+  // Redis nests thousands of arrays for a table that contains itself, which is too deep to recurse.
+  let end = start;
+  for (let missingCount = 1; missingCount > 0; missingCount -= 1) {
+    const lineEnd = text.indexOf('\r\n', end);
+    if (lineEnd === -1) return undefined;
+    const mark = text[end] ?? '';
+    const count = Number(text.slice(end + 1, lineEnd));
+    end = lineEnd + 2;
+    if ('$=!'.includes(mark) && count >= 0) end += count + 2;
+    if ('*%~>'.includes(mark) && count > 0) missingCount += mark === '%' ? 2 * count : count;
   }
-  if (!'*%~>'.includes(mark)) return afterLine;
-  let end: number | undefined = afterLine;
-  for (let item = 0; item < (mark === '%' ? 2 * count : count); item += 1) {
-    end = replyEnd(text, end);
-    if (end === undefined) return undefined;
-  }
-  return end;
+  return end <= text.length ? end : undefined;
 }
 
 /** Splits an array reply into its items. */

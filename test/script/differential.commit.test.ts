@@ -25,8 +25,8 @@ import { generateTokens } from './generate-tokens.ts';
 const seed = seedOf(20_000);
 const count = Number(process.env.FENCEPOST_SCRIPT_COUNT ?? 3_000);
 
-/** Known differences: the sign of NaN, memory addresses, and the maximum call depth. */
-const unstable = /nan|overflow|(?:table|function|userdata): /;
+/** Known differences: the sign of NaN, memory addresses, and the depth of calls and replies. */
+const unstable = /nan|overflow|stack limit|(?:table|function|userdata): /;
 
 /**
  * Lua 5.1 derives the names in its error messages from bytecode, which gives odd names after `and`
