@@ -216,8 +216,8 @@ export class Link {
   }
 
   #finish(copy: Copy, reply: unknown): void {
-    // A minimum hold is released with KEXTEND, which stops no wait and no extension. So if no caller
-    // takes the result of one, it may have run after the release.
+    // A minimum hold is released with KEXTEND, which stops no wait and no extension. So if no
+    // caller takes the result of one, it may have run after the release.
     const mayUndoRelease = copy.isQueued || copy.request.options.mayUndoRelease;
     const outcome = mayUndoRelease && copy.request.isSettled ? 'lost' : 'answered';
     copy.request.removeCopy(copy, reply === null ? 'refused' : outcome);

@@ -107,7 +107,7 @@ async function acquireDuringRelease(state: 'held' | 'lost'): Promise<void> {
     const acquired = scene.begin(app, (client) => client.acquire('job', options));
     await scene.wait(delayMs - 400);
     const lock = await scene.finish(acquired);
-    if (state === 'lost') await scene.run(other, (client) => client.call('KFORCE', 'job', 'a test'));
+    if (state === 'lost') await scene.run(other, (client) => client.call('KFORCE', 'job', 'test'));
     for (const each of scene.connectionsOf(app)) if (each !== first) each.stall(800_000, 'replies');
     const released = scene.begin(app, () => lock.release());
     await scene.wait(200);

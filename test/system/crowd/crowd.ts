@@ -49,8 +49,8 @@ const bounds = {
   connectionsOfClient: 27,
   connectionsOpenedPerSecond: 15,
   /**
-   * If a link closes with an acquisition, the backlog asks about 17 times for each of its two locks.
-   * Later faults can double that.
+   * If a link closes with an acquisition, the backlog asks about 17 times for each of its two
+   * locks. Later faults can double that.
    */
   requestsOfCall: 80,
   meanRequestsOfCall: 5,
