@@ -71,11 +71,6 @@ export const plantedMutants: readonly Mutant[] = [
     to: ';',
   }),
   // A wait is repeated after a fault, when it is too late or too soon for that.
-  planted('ended-wait-repeated', 'a silent link repeats a wait whose caller has given up', {
-    file: nodes,
-    from: '#reroute(request) {\n        if (request.isSettled)',
-    to: '#reroute(request) {\n        if (request.isSettled && !request.options.wait)',
-  }),
   planted('cancelled-wait-repeated', 'a cancelled caller asks once more after its release', {
     file: acquisition,
     from: 'for (;;) {\n            this.throwIfCancelled();',
@@ -175,6 +170,16 @@ export const clientMutants: readonly Mutant[] = [
     'a caller that gives up sends no release',
     { file: lease, from: 'if (this.trace.runCount > 0)', to: 'if (false)' },
     { workload: longLeases },
+  ),
+  mutant(
+    'ended-wait-repeated',
+    'a silent link repeats a wait whose caller has given up',
+    {
+      file: nodes,
+      from: '#reroute(request) {\n        if (request.isSettled)',
+      to: '#reroute(request) {\n        if (request.isSettled && !request.options.wait)',
+    },
+    { ...stalls, workload: longLeases },
   ),
   mutant(
     'silent-link-skipped',
