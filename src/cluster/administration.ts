@@ -127,8 +127,9 @@ export class Administration {
         return this.#setRole(change.nodeId, 'removed');
       case 'replace':
         // The majority may have come to need the node since the first attempt.
-        if (this.#refusalOf(change) === undefined)
+        if (this.#refusalOf(change) === undefined && this.#hasSteadyLeaders()) {
           this.#cluster.replace(change.nodeId, incarnation);
+        }
         return;
       case 'transfer':
         for (const { id } of this.#findPartitions(change.partition)) {
@@ -244,15 +245,24 @@ export class Administration {
     }
     if (comparison.disputedIds.length > 0) return OTHERS_DISAGREE;
     const isSpare = this.#partitions.every((partition) => {
-      const { voters, outgoing } = partition.raft.configuration;
+      const { voters } = partition.raft.configuration;
       const others = voters.filter(
         (id) => nodeOf(id) !== nodeId && health.acknowledges(partition, id),
       );
-      return health.serves(partition) && outgoing.length === 0 && 2 * others.length > voters.length;
+      return 2 * others.length > voters.length;
     });
     if (isSpare) return undefined;
     return error(
       `ERR the majority needs the vote of node ${nodeId}; bring the other nodes back first`,
+    );
+  }
+
+  /** Only a leader knows which voters keep up. A handover is brief, so a replacement waits. */
+  #hasSteadyLeaders(): boolean {
+    return this.#partitions.every(
+      (partition) =>
+        this.#cluster.health.serves(partition) &&
+        partition.raft.configuration.outgoing.length === 0,
     );
   }
 

@@ -11,6 +11,7 @@ type Change = Parameters<Administration['begin']>[0];
 /** Node 1 of a cluster whose node 3 has diverged. Only the test changes the member record. */
 function open(ids = [1, 2, 3]) {
   const state = { nowMs: 0, incarnation: 1, downId: 0, disputedIds: [] as number[] };
+  const serves = vi.fn(() => true);
   const members = ids.map((nodeId) => ({ nodeId, role: 'voter', address: `host${nodeId}:1` }));
   const voters = ids.map((id) => replicaOf(id, 1));
   const configuration = { voters, outgoing: [], learners: [] };
@@ -23,7 +24,7 @@ function open(ids = [1, 2, 3]) {
     health: {
       incarnationOf: () => state.incarnation,
       stateOf: (id: number) => (id === 3 ? 'diverged' : 'up'),
-      serves: () => true,
+      serves,
       acknowledges: (_: Partition, id: ReplicaId) => nodeOf(id) !== state.downId,
     },
     findLastError: () => 'connection refused',
@@ -39,6 +40,7 @@ function open(ids = [1, 2, 3]) {
   const replies: unknown[] = [];
   return {
     state,
+    serves,
     send,
     replies,
     begin: (change: Change) =>
@@ -103,6 +105,17 @@ test.each([{ downId: 2 }, { disputedIds: [1, 2] }])(
     expect(replies).toEqual([expect.stringMatching(/not taken effect.*connection refused/)]);
   },
 );
+
+test('a replacement waits while a partition changes its leader', () => {
+  const { begin, wait, serves, replies, send } = open();
+  serves.mockReturnValue(false);
+  begin({ kind: 'replace', nodeId: 3 });
+  wait(1_000);
+  expect([replies, send.mock.calls]).toEqual([[], []]);
+  serves.mockReturnValue(true);
+  wait(1_000);
+  expect([replies, send.mock.calls]).toEqual([[], [[3, 1]]]);
+});
 
 test("a replacement succeeds with the node's next incarnation, and never addresses that", () => {
   const { begin, wait, state, replies, send } = open();
