@@ -87,7 +87,6 @@ export const generalInvariants = [
   'locks are granted in the order of the queue',
   'the queue is never passed twice in a row',
   'a lock with a waiter is never free for long',
-  'waiters and pollers both get a busy lock',
   'a client that has stopped waiting gets no lock',
   'a queued wait gets exactly one result',
   'a wait that has ended neither holds nor gets the lock',
@@ -186,7 +185,6 @@ export const generalInvariants = [
   'Redlock lists that get votes cause no finding',
   'an outvoted lease has votes, and stays',
   'the guard fits locks with owners',
-  'a starving poller has asked for its lock',
   'an overlap had a second holder',
   'a late holder has lost its lease',
   'a late holder has sent a request',
@@ -260,6 +258,8 @@ type ScenarioInvariant =
   | 'a lock with SESSION lasts as long as the server has promised'
   | "a release ends its owner's wait"
   | 'a release that frees a lease ends no wait'
+  | 'waiters and pollers both get a busy lock'
+  | 'a starving poller has asked for its lock'
   | 'a replaced cluster stays dead'
   | 'a drill never stops production'
   | 'every node dials a new member';

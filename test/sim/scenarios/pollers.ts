@@ -10,6 +10,7 @@ import { QuietCluster } from './quiet-cluster.ts';
  */
 
 const runMs = 15_000;
+const starvationMs = 35_000;
 
 interface Worker {
   /** Undefined for a worker that waits in the queue. */
@@ -39,22 +40,35 @@ export async function runPollers(seed: number): Promise<void> {
   await cluster.expect(cluster.leader, ['GET', cluster.key], 'null', 'no lock is left behind');
 }
 
+/** A poller asks too rarely to get a turn. The doctor reports that later than a short seed ends. */
+export async function runRarePoller(seed: number): Promise<void> {
+  const prng = new Prng(seed);
+  const cluster = await QuietCluster.start({ seed, nodeCount: 3, partitionCount: 1 });
+  const endMs = cluster.world.scheduler.nowMs + starvationMs;
+  for (const intervalMs of [undefined, undefined, undefined, 8_000]) {
+    start(cluster, prng, { intervalMs, endMs, jobCount: 0 });
+  }
+  await cluster.wait(starvationMs);
+}
+
 function start({ world, nodes, key }: QuietCluster, prng: Prng, worker: Worker): void {
   const { scheduler } = world;
   const node = prng.pick(nodes);
   const findProcess = () => node.process;
   const socket = new SimSocket({ scheduler, prng, delayMicrosMax: 300, findProcess, events: {} });
+  const noteRequest = world.findings.watch(undefined);
   const { intervalMs } = worker;
   const attempt = (): void => {
     if (scheduler.nowMs >= worker.endMs) return;
     const owner = `worker-${prng.between(0, 1e9)}`;
     const wait = intervalMs === undefined ? ['WAIT', '30000'] : [];
-    socket.send(['KLOCK', key, owner, '30000', ...wait], (reply: Reply) => {
+    const request = socket.send(['KLOCK', key, owner, '30000', ...wait], (reply: Reply) => {
       if (reply.kind !== 'integer') return void scheduler.after(1_000 * (intervalMs ?? 0), attempt);
       worker.jobCount += 1;
       const release = (): unknown => socket.send(['KUNLOCK', key, owner], attempt);
       scheduler.after(prng.between(50_000, 150_000), release);
     });
+    noteRequest(request);
   };
   // The queue forms first.
   scheduler.after(intervalMs === undefined ? 0 : 500_000, attempt);
