@@ -271,9 +271,12 @@ export class Administration {
     const lastError = this.#cluster.findLastError(change.nodeId);
     const cause =
       lastError === undefined ? '' : `; last error with node ${change.nodeId}: ${lastError}`;
-    if (change.kind === 'transfer' || change.kind === 'replace') {
-      return error(`ERR the change has not taken effect after ${seconds} seconds${cause}`);
+    const timedOut = `ERR the change has not taken effect after ${seconds} seconds`;
+    if (change.kind === 'replace' && !this.#hasSteadyLeaders()) {
+      const reason = 'a partition has no working leader, or its voters are changing';
+      return error(`${timedOut}; ${reason}, so ${repeatAdvice}`);
     }
+    if (change.kind === 'transfer' || change.kind === 'replace') return error(timedOut + cause);
     if (!this.#isRecorded(change)) {
       return error(
         `ERR the change is unconfirmed after ${seconds} seconds; ${repeatAdvice}${cause}`,

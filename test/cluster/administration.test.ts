@@ -117,6 +117,14 @@ test('a replacement waits while a partition changes its leader', () => {
   expect([replies, send.mock.calls]).toEqual([[], [[3, 1]]]);
 });
 
+test('a replacement that finds no leader names that cause', () => {
+  const { begin, wait, serves, replies } = open();
+  serves.mockReturnValue(false);
+  begin({ kind: 'replace', nodeId: 3 });
+  wait();
+  expect(replies).toEqual([expect.stringMatching(/not taken effect.*no working leader/)]);
+});
+
 test("a replacement succeeds with the node's next incarnation, and never addresses that", () => {
   const { begin, wait, state, replies, send } = open();
   begin({ kind: 'replace', nodeId: 3 });
