@@ -63,7 +63,7 @@ export const usage = `npm run bench -- [options]
   --seconds N          length of each measurement (3)
   --connections A,B,…  connections with one request in flight each (1,50,200)
   --rounds N           number of rounds; results are medians (5)
-  --warmup N           operations before each row of the parts of --docs (30000)
+  --warmup N           operations before each row of the parts of --docs (45000)
   --leases N           leases in the recovery measurement, 0 skips it (1000000)
   --json FILE          write all results to a file
   --docs               measure --targets, --client, --zookeeper, --light and --failover, and
@@ -230,7 +230,7 @@ const full = {
   seconds: 3,
   connections: '1,50,200',
   rounds: 5,
-  warmupCount: 30_000,
+  warmupCount: 45_000,
   leases: 1_000_000,
   holds: 40,
   heldLocks: 20_000,
