@@ -30,13 +30,11 @@ import { MemberMemories, type MemberMemory } from './member-memory.ts';
 import {
   findAssignment,
   findMember,
-  findProtocolVersion,
   isLastVoter,
   keepRecord,
   type Member,
   membersOf,
   recordMember,
-  recordProtocolVersion,
 } from './member-record.ts';
 import {
   MemberSettings,
@@ -150,15 +148,11 @@ export class Cluster {
   /** Returns the hello that this node sends to its peers. */
   hello(): PeerHello {
     const { clusterId, nodeId, incarnation, partitions, ...options } = this.#options;
-    const { oldest, current } = protocolVersions;
-    const [meta] = partitions;
-    const recorded = (meta && findProtocolVersion(meta.keyspace.committed)) ?? oldest;
     return {
       clusterId,
       nodeId,
       incarnation,
-      // Once all members have had a version, the log may contain entries that need it.
-      protocolVersions: { oldest: Math.max(oldest, Math.min(recorded, current)), current },
+      protocolVersions,
       partitionCount: partitions.length - 1,
       peers: sortedPeers(this.peers).slice(0, limits.peerCountMax),
       clientAddress: options.clientAddress(this.peers.get(nodeId)),
@@ -178,23 +172,14 @@ export class Cluster {
   }
 
   /**
-   * The latest protocol version that every member supports. For members that haven't connected
-   * since this node started, the recorded version of the cluster counts.
+   * The latest protocol version that every member supports. A member that hasn't connected since
+   * this node started counts with the oldest one.
    */
   get protocolVersion(): number {
-    let lowest = protocolVersions.current;
-    for (const nodeId of this.peers.keys()) {
-      if (nodeId === this.nodeId) continue;
-      const version = this.helloOf(nodeId)?.protocolVersions?.current ?? this.#recordedVersion();
-      lowest = Math.min(lowest, version);
-    }
-    // Data of earlier releases can name a version that this build no longer speaks.
-    return Math.max(protocolVersions.oldest, lowest);
-  }
-
-  #recordedVersion(): number {
-    const [meta] = this.#options.partitions;
-    return (meta && findProtocolVersion(meta.keyspace.committed)) ?? protocolVersions.oldest;
+    const { oldest, current } = protocolVersions;
+    const others = [...this.peers.keys()].filter((nodeId) => nodeId !== this.nodeId);
+    const versions = others.map((id) => this.helloOf(id)?.protocolVersions.current ?? oldest);
+    return Math.min(current, ...versions);
   }
 
   /** Whether a member is alive at an address other than `address`. */
@@ -308,10 +293,7 @@ export class Cluster {
     const incarnationOf = (nodeId: number): number => this.health.incarnationOf(nodeId);
     const founders = sortedPeers(this.#options.peers);
     const record = { members: this.members, founders, incarnationOf };
-    if (meta?.ready === true) {
-      keepRecord(meta.keyspace, record);
-      if (this.peers.size > 1) recordProtocolVersion(meta.keyspace, this.protocolVersion);
-    }
+    if (meta?.ready === true) keepRecord(meta.keyspace, record);
     this.#memories?.check(this.members);
     this.settings.check();
     this.#recordCheck?.check(this.#options.partitions);

@@ -41,7 +41,8 @@ export function memberValue({ role, incarnation, address }: Omit<Member, 'nodeId
 /** Returns whether a lease of partition 0 describes the cluster's members. */
 export function describesMembers({ db, key }: Pick<Lease, 'db' | 'key'>): boolean {
   if (db !== memberDb) return false;
-  return key === protocolVersionKey || /^(member|grant|maxmemory|settings):/.test(key);
+  // Only the data of earlier releases has the protocol's version.
+  return key === 'protocol-version' || /^(member|grant|maxmemory|settings):/.test(key);
 }
 
 /** Returns all recorded members, including removed ones, ordered by id. */
@@ -81,25 +82,6 @@ function memberOf(nodeId: number, value: ByteString): Member {
   const [word, incarnation, address = ''] = value.split(' ');
   const role = roles.find((each) => each === word) ?? 'learner';
   return { nodeId, role, incarnation: Number(incarnation), address };
-}
-
-const protocolVersionKey = 'protocol-version';
-
-/** Returns the latest protocol version that every member supported when the leader last checked. */
-export function findProtocolVersion(
-  state: Pick<CommittedState | Keyspace, 'find'>,
-): number | undefined {
-  const value = state.find(memberDb, protocolVersionKey)?.value;
-  return value === undefined ? undefined : Number(value);
-}
-
-/**
- * Records the protocol version of the cluster, so that a node that starts while another one is down
- * still knows it. Only for the leader of partition 0.
- */
-export function recordProtocolVersion(keyspace: Keyspace, version: number): void {
-  if (findProtocolVersion(keyspace) === version) return;
-  keyspace.put(memberDb, protocolVersionKey, `${version}`, NEVER);
 }
 
 /**

@@ -4,13 +4,7 @@ import { timing } from '../../src/base/timing.ts';
 import { protocolVersions } from '../../src/base/versions.ts';
 import { Administration } from '../../src/cluster/administration.ts';
 import { Cluster, type ClusterDependencies } from '../../src/cluster/cluster.ts';
-import {
-  memberDb,
-  memberKey,
-  membersOf,
-  memberValue,
-  recordProtocolVersion,
-} from '../../src/cluster/member-record.ts';
+import { memberDb, memberKey, membersOf, memberValue } from '../../src/cluster/member-record.ts';
 import { CommittedState } from '../../src/keyspace/committed-state.ts';
 import { Keyspace } from '../../src/keyspace/keyspace.ts';
 import { NEVER } from '../../src/keyspace/lease.ts';
@@ -121,30 +115,20 @@ test('a cluster uses a new protocol version only after its last member has been 
   expect(cluster.protocolVersion).toBe(current);
 });
 
-test('a restarted node knows the protocol version although another member is down', () => {
-  const { oldest, current } = protocolVersions;
+test('a cluster whose members are all upgraded stores no version, and still accepts 0.11.0', () => {
   const { keyspace, commit } = recordOf([1, 2]);
   const peers = new Map([1, 2].map((nodeId) => [nodeId, `host${nodeId}:1`]));
-  const meta = {
-    id: 0,
-    ready: true,
-    keyspace,
-    raft: { lastIndex: 1, configuration: { voters: [] } },
-  } as unknown as Partition;
-  // The data of 0.3.0 names a version that this build doesn't speak.
-  recordProtocolVersion(keyspace, 13);
-  commit();
+  const raft = { lastIndex: 1, transferring: true, configuration: { voters: [] } };
+  const meta = { id: 0, ready: true, keyspace, raft } as unknown as Partition;
   const cluster = clusterOf([meta], undefined, { peers });
-  expect(cluster.protocolVersion).toBe(oldest);
-  expect(cluster.hello().protocolVersions).toEqual(protocolVersions);
-  recordProtocolVersion(keyspace, current);
+  connect(cluster, hello(2, 1));
+  cluster.maintain();
   commit();
-  expect(cluster.protocolVersion).toBe(current);
-  // Older builds couldn't apply the log, so the handshake refuses them.
-  expect(cluster.hello().protocolVersions).toEqual({ oldest: current, current });
-  // A member that was downgraded in the meantime counts with its actual version.
-  connect(cluster, { ...hello(2, 1), protocolVersions: { oldest: 1, current: oldest } });
-  expect(cluster.protocolVersion).toBe(oldest);
+  expect(cluster.protocolVersion).toBe(17);
+  expect(keyspace.find(memberDb, 'protocol-version')).toBeUndefined();
+  expect(cluster.hello().protocolVersions).toEqual({ oldest: 16, current: 17 });
+  connect(cluster, { ...hello(2, 1), protocolVersions: { oldest: 16, current: 16 } });
+  expect(cluster.protocolVersion).toBe(16);
 });
 
 test('a restarted node soon gets its slots back, unless it was away for long', () => {
