@@ -16,8 +16,9 @@ import type { PolicyHost } from '../policies/hooks.ts';
 import { Backups } from '../recovery/backup.ts';
 import { Checkpointer } from '../recovery/checkpointer.ts';
 import { findTokenWarning, tokenFloorAt } from '../recovery/clock-tokens.ts';
-import { FolderMark } from '../recovery/folder-mark.ts';
+import { FolderMark, isEmptyStore } from '../recovery/folder-mark.ts';
 import { leapIfForked, passLeap } from '../recovery/fork.ts';
+import type { MemberFile } from '../recovery/member-file.ts';
 import {
   isDamage,
   type OpenData,
@@ -61,6 +62,7 @@ export interface NodeOptions extends OpenOptions, ProcessLoop {
   /** The `maxmemory` of this node, in bytes. */
   readonly memoryBytesMax: () => number;
   readonly settings?: SharedSettings;
+  readonly memberFile?: MemberFile | undefined;
   /** The release of Fencepost, which the node reports to its peers. */
   readonly version?: string;
   readonly usersFileState?: () => UsersFileState | undefined;
@@ -160,7 +162,7 @@ async function load(
   listener: PartitionListener | undefined,
 ): Promise<LoadedData> {
   const { store, partitionCount, founders } = data;
-  const { clock, tokensFollowClock, dataFolder: folder, log } = settings;
+  const { clock, tokensFollowClock, dataFolder: folder, memberFile, log } = settings;
   const options = {
     partitionCount,
     leaseGuardPercent: settings.leaseGuardPercent,
@@ -174,7 +176,7 @@ async function load(
     graceMs: 2 * timing.electionTimeoutTicks * timing.tickMs,
     listener,
   };
-  const mark = new FolderMark(folder, log);
+  const mark = new FolderMark(folder, log, { memberFile, isEmpty: isEmptyStore(store) });
   try {
     const isMoving = data.cluster?.isMoving === true;
     const leap = await leapIfForked(store, { folder, mark, isMoving, tokensFollowClock, log });

@@ -3,41 +3,59 @@ import path from 'node:path';
 import { messageOf } from '../base/errors.ts';
 import type { Log } from '../base/log.ts';
 import { timing } from '../base/timing.ts';
-import { nodeDisk, syncHandle } from '../store/platform.ts';
-import { replaceFileOn } from '../store/replace-file.ts';
+import { nodeDisk, systemCode } from '../store/platform.ts';
+import { replaceFileInBackground, replaceFileOn } from '../store/replace-file.ts';
+import type { Store } from '../store/store.ts';
+import type { MemberFile } from './member-file.ts';
+
+/** What a starting server knows in addition to the mark. */
+interface Start {
+  readonly memberFile: MemberFile | undefined;
+  /** Whether the folder has neither a log entry nor any state. */
+  readonly isEmpty: boolean;
+}
 
 /**
  * The file `original`, by which a data folder recognizes that it is a copy. The file contains its
- * own time of creation, and a copy of the file has another one. Snapshots of a volume keep that
- * time, so they go unnoticed.
+ * own time of creation, and a copy of the file has another one.
  *
  * A running node creates the file again every few seconds. Otherwise the file would be the same in
  * the folder and in last night's copy, and a tool that restores only changed files, as rsync does,
  * would leave it alone.
+ *
+ * A snapshot of a volume keeps the time of creation. So the node also stores that time in the
+ * member file, and a folder with an older mark is a copy. The mark is durable before its time is
+ * stored, so a crash can only leave the member file behind, and so does a release that doesn't
+ * write that file. Two folders are new rather than old, whatever the member file says: an empty
+ * one, and the output of a restore that no node has started.
  */
 export class FolderMark {
   readonly #folder: string;
   readonly #file: string;
   readonly #log: Log;
+  readonly #start: Start | undefined;
   /** The content of the file as this process last saw it; undefined while it doesn't renew it. */
   #content: string | undefined;
+  /** The content of the last draft, which a write may have renamed before it failed. */
+  #drafted: string | undefined;
   #timer: NodeJS.Timeout | undefined;
   /** The last write. Writes run one after the other. */
   #written: Promise<void> = Promise.resolve();
   #isClosed = false;
   #hasLoggedFailure = false;
 
-  constructor(folder: string, log: Log) {
+  constructor(folder: string, log: Log, start?: Start) {
     this.#folder = folder;
     this.#file = path.join(folder, markName);
     this.#log = log;
+    this.#start = start;
   }
 
-  /** A folder without the file counts as the original. */
   async origin(): Promise<'original' | 'copy' | 'repaired'> {
     const content = await this.#read();
     if (content === repairedContent) return 'repaired';
-    return content === '' || content === (await birthOf(this.#file)) ? 'original' : 'copy';
+    const isCopy = (await this.#isCopied(content)) || (await this.#isRolledBack(content));
+    return isCopy ? 'copy' : 'original';
   }
 
   /** Records that the folder is the original, and renews the mark until `close`. */
@@ -45,6 +63,7 @@ export class FolderMark {
     return this.#inTurn(async () => {
       this.#content = await this.#read();
       await this.#write();
+      await fs.promises.rm(path.join(this.#folder, restoredName), { force: true });
     });
   }
 
@@ -54,6 +73,18 @@ export class FolderMark {
     this.#isClosed = true;
     clearTimeout(this.#timer);
     await renewed;
+  }
+
+  async #isCopied(content: string): Promise<boolean> {
+    return content !== '' && content !== (await birthOf(this.#file));
+  }
+
+  /** A missing mark counts as older than any stored time. */
+  async #isRolledBack(content: string): Promise<boolean> {
+    const { memberFile, isEmpty = false } = this.#start ?? {};
+    if (memberFile === undefined || (isEmpty && content === '')) return false;
+    const isRestored = (await findContent(path.join(this.#folder, restoredName))) === content;
+    return !isRestored && BigInt(content) < (await memberFile.markedAtNs());
   }
 
   #inTurn(write: () => Promise<void>): Promise<void> {
@@ -83,18 +114,22 @@ export class FolderMark {
   /** An operator may put a copy in place before stopping the node. Its mark must stay. */
   async #renew(): Promise<void> {
     if (this.#content === undefined) return;
-    const isOwn = (await this.#read()) === this.#content && (await this.origin()) === 'original';
+    const content = await this.#read();
+    const isKnown = content === this.#content || content === this.#drafted;
+    const isOwn = isKnown && !(await this.#isCopied(content));
+    this.#content = isOwn ? content : undefined;
     if (isOwn) await this.#write();
-    else this.#content = undefined;
   }
 
   async #write(): Promise<void> {
-    const draft = `${this.#file}.new`;
-    await fs.promises.rm(draft, { force: true });
-    const birth = await createMark(draft);
-    await fs.promises.rename(draft, this.#file);
+    const birth = await replaceFileInBackground(this.#file, async (draft) => {
+      this.#drafted = await birthOf(draft);
+      return this.#drafted;
+    });
     this.#content = birth;
-    if (await this.#hasBirthTimes(birth)) return;
+    const hasBirthTimes = await this.#hasBirthTimes(birth);
+    await this.#start?.memberFile?.storeMark(hasBirthTimes ? birth : '');
+    if (hasBirthTimes) return;
     this.#content = undefined;
     await fs.promises.rm(this.#file);
     const what = "this file system stores no times of creation, so the node can't recognize";
@@ -113,13 +148,33 @@ export class FolderMark {
   }
 
   async #read(): Promise<string> {
-    try {
-      return await fs.promises.readFile(this.#file, 'latin1');
-    } catch (failure) {
-      if (failure instanceof Error && 'code' in failure && failure.code === 'ENOENT') return '';
-      throw failure;
-    }
+    return (await findContent(this.#file)) ?? '';
   }
+}
+
+export function isEmptyStore({ recovered }: Pick<Store, 'recovered'>): boolean {
+  return recovered.values().every((each) => each.entries.length === 0 && !each.checkpoint?.index);
+}
+
+/**
+ * Marks a stopped node's folder, unless it has a mark. A new mark would hide a rollback, because
+ * only the server knows the member file.
+ */
+export async function markIfUnmarked(folder: string): Promise<void> {
+  if (fs.existsSync(path.join(folder, markName))) return;
+  const mark = new FolderMark(folder, () => undefined);
+  await mark.markOriginal();
+  await mark.close();
+}
+
+/**
+ * Marks the output of a restore, which may be older than the last mark of the server that it
+ * replaces. The file `restored` repeats the mark, so its effect ends with the first renewal.
+ */
+export async function markRestored(folder: string): Promise<void> {
+  await markIfUnmarked(folder);
+  const content = (await findContent(path.join(folder, markName))) ?? '';
+  replaceFileOn(nodeDisk, { file: path.join(folder, restoredName) }, Buffer.from(content));
 }
 
 /** Makes the next start treat the folder like a copy. */
@@ -136,18 +191,16 @@ export function markedAtMs(folder: string): number {
 
 const markName = 'original';
 
+const restoredName = 'restored';
+
 const repairedContent = 'repaired';
 
-/** Creates and syncs a file that contains its own time of creation. Returns that content. */
-async function createMark(file: string): Promise<string> {
-  const handle = await fs.promises.open(file, 'w');
+async function findContent(file: string): Promise<string | undefined> {
   try {
-    const birth = await birthOf(file);
-    await handle.writeFile(birth);
-    await syncHandle(handle);
-    return birth;
-  } finally {
-    await handle.close();
+    return await fs.promises.readFile(file, 'latin1');
+  } catch (failure) {
+    if (systemCode(failure) === 'ENOENT') return undefined;
+    throw failure;
   }
 }
 

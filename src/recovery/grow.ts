@@ -5,8 +5,7 @@ import { noMembers } from '../raft/configuration.ts';
 import { indexOf, replicaOf, termOf } from '../raft/types.ts';
 import { Store } from '../store/store.ts';
 import { decodeCheckpointMeta, encodeCheckpointMeta } from './checkpointer.ts';
-import { FolderMark } from './folder-mark.ts';
-import { leapIfForked } from './fork.ts';
+import { markIfUnmarked } from './folder-mark.ts';
 import { checkAlone } from './open-data.ts';
 import { withStore } from './restore.ts';
 
@@ -41,10 +40,7 @@ export async function grow(folder: string, cluster: ClusterOptions): Promise<boo
   await withStore({ folder }, async (store) => {
     await convert(store, cluster);
     // A folder of 0.3.0 can't recognize its copies yet, and operators take one at this step.
-    const log = (): void => undefined;
-    const mark = new FolderMark(folder, log);
-    await leapIfForked(store, { folder, mark, isMoving: false, log });
-    await mark.close();
+    await markIfUnmarked(folder);
   });
   return true;
 }

@@ -1,5 +1,6 @@
 import { performance } from 'node:perf_hooks';
 import type { FencepostError } from '../base/errors.ts';
+import type { Log } from '../base/log.ts';
 import { createCommandTable } from '../commands/command.ts';
 import { clusterSettings } from '../config/config.ts';
 import type { ReadFile } from '../config/secret-files.ts';
@@ -7,6 +8,7 @@ import { FolderWatch } from '../node/folder-watch.ts';
 import { limitHeapGrowth } from '../node/memory.ts';
 import { createLoop, Node } from '../node/node.ts';
 import { allCommands } from '../policies/hooks.ts';
+import { MemberFile } from '../recovery/member-file.ts';
 import { makeContentPrivate } from '../store/private-folder.ts';
 import { AuditLog } from '../telemetry/audit-log.ts';
 import { BugLog } from '../telemetry/bug-log.ts';
@@ -16,7 +18,6 @@ import { listen, type PortParts, serveUntilJoined, stopGraceMs } from './client-
 import { HttpPort } from './http-port.ts';
 import { KeepAlive } from './keep-alive.ts';
 import type { ListenAddress } from './listener.ts';
-import { recordMembership, wasMember } from './member-file.ts';
 import { nodeSettingsOf, sharedSettingsOf } from './node-settings.ts';
 import { OpenFiles } from './open-files.ts';
 import { closeListeners, listenerOf } from './partition-listener.ts';
@@ -85,6 +86,9 @@ async function start(options: Opened): Promise<RunningServer> {
   limitHeapGrowth();
   const commands = createCommandTable(allCommands);
   const { clock, loop } = createLoop();
+  const nodeLog: Log = (message, details, level = 'info') => log[level](details, message);
+  const memberPath = config.text('member-file');
+  const memberFile = memberPath === '' ? undefined : new MemberFile(memberPath, nodeLog);
   const node: Node = new Node({
     ...nodeSettingsOf(config),
     settings: sharedSettingsOf(config, log),
@@ -97,10 +101,11 @@ async function start(options: Opened): Promise<RunningServer> {
     loop,
     cluster: {
       ...clusterSettings(config, options.readFile, peerTls(config, certificates)),
-      wasMember: wasMember(config),
+      wasMember: memberFile?.exists() === true,
     },
     openPorts: () => options.sockets.openAll(),
-    log: (message, details, level = 'info') => log[level](details, message),
+    memberFile,
+    log: nodeLog,
     onFailure: options.onFailure,
   });
   const { turn } = loop;
@@ -119,7 +124,7 @@ async function start(options: Opened): Promise<RunningServer> {
   makeContentPrivate(config.text('dir'));
   const opened = await node.open(listenerOf(server, log, audit));
   const data = 'waiting' in opened ? await serveUntilJoined(opened, parts) : opened;
-  recordMembership(config, log);
+  memberFile?.create();
   const connectionBytes = (): number => sessions.heldBytes;
   const running = await node.start(data, { commands, server, connectionBytes });
   const leaseCount = running.status().databases.reduce((sum, { keyCount }) => sum + keyCount, 0);

@@ -1,7 +1,15 @@
 import { randomUUID } from 'node:crypto';
 import fs from 'node:fs';
 import path from 'node:path';
-import { type Disk, nodeDisk, syncFolder, systemCode, writeFileSync } from './platform.ts';
+import {
+  canSyncFolders,
+  type Disk,
+  nodeDisk,
+  syncFolder,
+  syncHandle,
+  systemCode,
+  writeFileSync,
+} from './platform.ts';
 
 /*
  * Replaces a file so that a crash or power failure leaves either the old or the new content: writes
@@ -49,6 +57,35 @@ export function replaceFileOn(
 ): void {
   writeFileSync(disk, draft, bytes);
   publishDraft(disk, { file, draft });
+}
+
+/**
+ * The steps of `replaceFile` for a running server, whose event loop mustn't wait for the disk. The
+ * file must have only one writer.
+ *
+ * @param contentOf is called once the new draft exists
+ * @returns the new content
+ */
+export async function replaceFileInBackground(
+  file: string,
+  contentOf: (draft: string) => Promise<string>,
+): Promise<string> {
+  const draft = `${file}.new`;
+  await fs.promises.rm(draft, { force: true });
+  const handle = await fs.promises.open(draft, 'w');
+  let content: string;
+  try {
+    content = await contentOf(draft);
+    await handle.writeFile(content);
+    await syncHandle(handle);
+  } finally {
+    await handle.close();
+  }
+  await fs.promises.rename(draft, file);
+  if (!canSyncFolders()) return content;
+  const folder = await fs.promises.open(path.dirname(file), 'r');
+  await syncHandle(folder).finally(() => folder.close());
+  return content;
 }
 
 /** Gives a synced draft its final name, durably. For content that is written as a stream. */

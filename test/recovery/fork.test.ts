@@ -8,6 +8,7 @@ import { createPartitions } from '../../src/recovery/open-data.ts';
 import { Store } from '../../src/store/store.ts';
 import { openStore } from '../store/sample-log.ts';
 import { temporaryFolder } from '../store/temporary-folder.ts';
+import { untilFileTimesAdvance } from './file-times.ts';
 
 const peers = new Map([1, 2, 3].map((id) => [id, `127.0.0.1:${id}`]));
 
@@ -42,16 +43,6 @@ function copyOf(folder: string): string {
 }
 
 const markOf = (folder: string): string => fs.readFileSync(path.join(folder, 'original'), 'latin1');
-
-/** The times of files advance only with the ticks of the kernel's clock. */
-async function untilFileTimesAdvance(): Promise<void> {
-  const probe = temporaryFolder();
-  const touch = (): number => {
-    fs.writeFileSync(probe, 'x');
-    return fs.statSync(probe).mtimeMs;
-  };
-  for (const first = touch(); touch() === first;);
-}
 
 test('a renamed folder is the original', async () => {
   const parent = temporaryFolder();

@@ -134,13 +134,13 @@ test("an incarnation's mark is durable", () => {
   expect(files.risks).toEqual([]);
 });
 
-test("a power cut leaves a folder's old or new mark, and never an empty one", async () => {
+test("a folder's mark is durable", async () => {
   const folder = emptyFolder();
   const files = new UnsyncedFiles();
   const mark = new FolderMark(folder, () => undefined);
   await mark.markOriginal();
   await mark.close();
-  expect(files.risks.filter((name) => name !== folder)).toEqual([]);
+  expect(files.risks).toEqual([]);
 });
 
 test('a saved backup is durable', async () => {
