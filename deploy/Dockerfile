@@ -26,7 +26,6 @@ RUN printf '%s\n' '#!/bin/sh' \
 # By default, the HTTP port accepts only connections from the container itself.
 # `*` is all IPv4 addresses. `-::` adds those of IPv6, if the system has it.
 ENV NODE_ENV=production FENCEPOST_HOST="* -::" FENCEPOST_HTTP_PORT=8379 FENCEPOST_DATA=/data
-VOLUME /data
 
 # `--target test` stands in for Redis in Testcontainers; see docs/use/local-server.md.
 # It starts as root, and the server then switches to the owner of the data folder.
@@ -38,6 +37,7 @@ RUN cd deploy/test-image && chmod 755 * \
   && ln -s "$PWD/redis-server.js" /usr/local/bin/redis-server \
   && ln -s "$PWD/redis-cli.sh" /usr/local/bin/redis-cli
 ENV FENCEPOST_PORT=6379 FENCEPOST_PROTECTED_MODE=no
+VOLUME /data
 WORKDIR /data
 EXPOSE 6379
 ENTRYPOINT ["/opt/fencepost/deploy/test-image/entrypoint.sh"]
@@ -46,6 +46,9 @@ CMD ["redis-server"]
 # This stage must be the last one, so that a build without --target doesn't give the test image.
 FROM base
 EXPOSE 7379 8379 9379 17379
+# A new container would replace an anonymous volume with an empty one, so there is no VOLUME. With
+# this variable, the server refuses to create data outside a volume.
+ENV IMAGE_OF_FENCEPOST=1
 # The user `node`. Kubernetes needs the number to verify that it isn't root.
 USER 1000
 # With TLS, only /livez answers without a client certificate. Without TLS, PING decides: exit code 1 is

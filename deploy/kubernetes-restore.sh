@@ -9,7 +9,8 @@ usage: sh $0 [-y] [-w SECONDS] [-n NAMESPACE] [-c CLAIM] STATEFULSET FILE
   -w  wait this long for the old leases, and then grant all locks at once. Without -w, the
       restored cluster refuses each new lock until its time to live has passed.
   -n  the namespace, if it isn't the current one
-  -c  read FILE from this volume claim, instead of from this machine
+  -c  read FILE from this volume claim, instead of from this machine. If the claim has a
+      node's data, such as a snapshot of its volume, give . as FILE.
 END
   exit 64
 }
@@ -175,7 +176,8 @@ if [ -n "$claim" ]; then
   kube get pvc "$claim" >/dev/null
   start_pod "persistentVolumeClaim: { claimName: '$claim' }"
   # shellcheck disable=SC2016
-  in_pod sh -c 'cat "/data/$1" || { ls -l /data >&2; exit 1; }' sh "$file" >"$folder/backup"
+  in_pod sh -c '[ "$1" != . ] || exec fencepost backup - --from-folder /data
+    cat "/data/$1" || { ls -l /data >&2; exit 1; }' sh "$file" >"$folder/backup"
   file=$folder/backup
 fi
 [ -f "$file" ] || fail "$file is not a file"

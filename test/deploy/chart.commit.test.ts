@@ -162,6 +162,11 @@ describe.skipIf(lacks('helm'))('with its options, the chart', () => {
     expect(jobs({ createCluster: false })).not.toContain('cluster init');
   });
 
+  test('creates it with a recovery period if it is rendered offline', () => {
+    const commands = JSON.stringify(render({})('Job')).match(/cluster init \S+/g);
+    expect(commands).toEqual(['cluster init --start-over']);
+  });
+
   test("lets its jobs through the network policy, and keeps them out of the nodes' service", () => {
     const all = render(everything);
     const [, { from, ports }] = all('NetworkPolicy')[0].spec.ingress;

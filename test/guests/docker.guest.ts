@@ -75,7 +75,22 @@ test('a lock survives docker stop and docker start', async () => {
   expect(await inClone(state)).toBe('exited 0\n');
   await inClone('docker start fencepost');
   await expectKept(token);
+});
+
+test("after the guide's step for a snapshot, the server refuses new locks", async () => {
+  await inClone('docker stop fencepost');
+  await paste('repair --restored');
+  await inClone('docker start fencepost');
+  await expect.poll(tryLock).toContain('end-recovery');
   await inClone('docker rm --force fencepost');
+});
+
+test('without a volume, the image refuses to create data, and `dev` works', async () => {
+  const refusal = await inClone('docker run --rm --no-healthcheck fencepost 2>&1 || echo code $?');
+  expect(refusal).toMatch(/docker run -v fencepost:\/data.*"dev".*code 64/s);
+  await paste('fencepost dev');
+  await expect.poll(() => inClone('redis-cli KLOCK report me 60000')).toMatch(/^\d{13,}$/m);
+  await inClone('docker rm --force $(docker ps --quiet)');
 });
 
 test("the manual's test takes a lock through the Redis module of Testcontainers", async () => {
@@ -105,6 +120,7 @@ test("the default image has neither the test image's port nor its settings", asy
   expect(Object.keys(config.ExposedPorts).join()).toBe('17379/tcp,7379/tcp,8379/tcp,9379/tcp');
   expect(config.Env.join()).not.toMatch(/FENCEPOST_(PORT|PROTECTED_MODE)/);
   expect(config).toMatchObject({ User: '1000', Entrypoint: ['fencepost'] });
+  expect(config.Volumes ?? {}).toEqual({});
 });
 
 test('Compose builds the image, and creates a cluster', async () => {
@@ -115,6 +131,7 @@ test('Compose builds the image, and creates a cluster', async () => {
   await waitForCluster();
   const limits = await inClone(`${compose} exec node1 cat /proc/1/limits`);
   expect(limits).toMatch(/open files +65536 +65536/);
+  await acquire('first');
 });
 
 test('all modes work on the Docker host, and those without discovery in a container', async () => {
@@ -138,10 +155,18 @@ test('all modes then work in a container, and those without discovery on the hos
   await expectClients('host', { plain: 'OK', own: 'OK', sentinel });
 });
 
+test('after lost volumes, a bare up refuses the held lock until the period is ended', async () => {
+  await inClone(`${compose} down --volumes; ${compose} up --detach`);
+  await waitForInit();
+  await expect.poll(tryLock).toContain('end-recovery');
+  await paste('end-recovery');
+  await acquire('kept');
+});
+
 /** Pastes the block that contains `text`, and detaches where the reader opens a second terminal. */
 function paste(text: string): Promise<string> {
   const script = blockWith(text, 'containers')
-    .replace(/^docker run|yaml up$/gm, '$& --detach')
+    .replace(/^docker run(?!.* repair )|yaml up$/gm, '$& --detach')
     // On a busy host, the guest needs more than the image's 10 s for a health check.
     .replace(/^docker run/m, '$& --health-timeout 2m');
   return inClone(script);
@@ -162,20 +187,29 @@ async function acquire(name: string): Promise<number> {
   return token;
 }
 
+/** Returns the reply to a request for the lock `kept`, even if it is an error. */
+function tryLock(): Promise<string> {
+  return call('KLOCK kept rival 3600000 2>&1 || true');
+}
+
 async function expectKept(token: number): Promise<void> {
   await expect.poll(() => call('KGET kept')).toContain(String(token));
   expect(await acquire('next')).toBeGreaterThan(token);
 }
 
-async function waitForCluster(): Promise<void> {
+async function waitForInit(): Promise<void> {
   const init = "docker inspect -f '{{.State.Status}} {{.State.ExitCode}}' fencepost-init-1";
   await expect.poll(() => inClone(init), rarely).toBe('exited 0\n');
-  await expect.poll(() => paste('exec node1')).toContain(': ok, ');
+}
+
+async function waitForCluster(): Promise<void> {
+  await waitForInit();
+  await expect.poll(() => paste('cluster status')).toContain(': ok, ');
 }
 
 /** Runs the modes that `replies` names. The Redlock list is the one that the status prints. */
 async function expectClients(place: 'host' | 'container', replies: object): Promise<void> {
-  const status = 'redlock' in replies ? await paste('exec node1') : '';
+  const status = 'redlock' in replies ? await paste('cluster status') : '';
   const [, list = ''] = /Redlock libraries: (\S+)/.exec(status) ?? [];
   const node = {
     host: 'cd ../package; NODES=127.0.0.1:7379,127.0.0.1:7380,127.0.0.1:7381 node',

@@ -5,13 +5,18 @@ can't be a hook, because `--wait` runs hooks only after the pods are ready, and 
 An upgrade gets a job only to add nodes, or to finish the work of an earlier one, for example after
 an installation with a wrong image. If all volumes are lost later, an upgrade must not create an
 empty cluster, which would grant the locks that workers still hold.
+
+Offline, as in Argo CD, every rendering looks like an installation, and may follow such a loss. So
+that job creates the cluster with a recovery period.
 */}}
 {{- $name := include "fencepost.name" . }}
 {{- $set := lookup "apps/v1" "StatefulSet" .Release.Namespace $name }}
 {{- $jobs := lookup "batch/v1" "Job" .Release.Namespace "" }}
 {{- $record := lookup "v1" "ConfigMap" .Release.Namespace (print $name "-members") }}
-{{- /* An upgrade may have just added this chart to a release. Offline, `lookup` returns no list. */}}
-{{- $isUnfinished := and (hasKey $jobs "items") (not $set) (not $record) }}
+{{- /* Offline, `lookup` returns no list. */}}
+{{- $isOffline := not (hasKey $jobs "items") }}
+{{- /* An upgrade may have just added this chart to a release. */}}
+{{- $isUnfinished := and (not $isOffline) (not $set) (not $record) }}
 {{- /* Only the newest job counts, because Helm can leave that of a failed upgrade behind. */}}
 {{- $newest := "" }}
 {{- range $jobs.items }}
@@ -59,7 +64,7 @@ spec:
       {{- include "fencepost.pod" . | nindent 6 }}
 {{- end }}
 {{- if or $creates $grows $isUnfinished }}
-{{- $pod := include "fencepost.membersPod" (dict "chart" . "creates" $creates) }}
+{{- $pod := include "fencepost.membersPod" (dict "chart" . "creates" $creates "isOffline" $isOffline) }}
 ---
 apiVersion: batch/v1
 kind: Job
@@ -89,7 +94,7 @@ containers:
       - |
         {{- if .creates }}
         export FENCEPOST_HOST={{ $name }}-1.{{ $domain }}
-        if [ "$creates" = true ]; then fencepost cluster init --timeout 10m; fi
+        if [ "$creates" = true ]; then fencepost cluster init {{ if .isOffline }}--start-over {{ end }}--timeout 10m; fi
         {{- end }}
         for id in {{ seq (int .chart.Values.nodes) | trimPrefix "1" | trim }}; do
           fencepost cluster add $id {{ $name }}-$id.{{ $domain }}:17379

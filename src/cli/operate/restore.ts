@@ -7,6 +7,7 @@ import { checkRestore, readBackup, restore } from '../../recovery/restore.ts';
 import { createUsers } from '../../server/users.ts';
 import { ownSettings, type Texts } from '../connection-options.ts';
 import type { Output } from '../output.ts';
+import { checkVolume } from './image-volume.ts';
 import { countDown } from './lease-wait.ts';
 
 /**
@@ -30,6 +31,7 @@ export async function restoreBackup(
     throw new FencepostError('BAD_OPTION', `${what}: ${reason}`);
   }
   const folder = config.text('dir');
+  checkVolume(folder, process.env);
   const saved = await readBackup(source);
   const options = {
     folder,

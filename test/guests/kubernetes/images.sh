@@ -44,7 +44,7 @@ tar -C "$old_build" -c --exclude '*.ts' --exclude '*.[cm]ts' --exclude '*.md' --
 variables=$(sed -n '/ AS test$/,/^FROM /d; s/^ENV //p' "$checkout/deploy/Dockerfile" |
   xargs printf ',"%s"')
 config='{"Entrypoint":["fencepost"],"Cmd":["serve"],"User":"1000","WorkingDir":"/opt/fencepost",
-  "Volumes":{"/data":{}},"Env":["PATH=/usr/local/bin:/usr/bin:/opt/node/bin"'$variables']}'
+  "Env":["PATH=/usr/local/bin:/usr/bin:/opt/node/bin"'$variables']}'
 new=$(layer new)
 manifests=$(
   image pause:1 '{"Entrypoint":["/busybox","sleep","9999999"],"User":"65535"}' "$(layer pause)"
