@@ -3,9 +3,7 @@ import { lastErrorsField } from '../base/last-error.ts';
 import type { Log } from '../base/log.ts';
 import { timing } from '../base/timing.ts';
 import { decodeEffects } from '../keyspace/effect.ts';
-import { type Token, tokenOf } from '../keyspace/lease.ts';
 import type { Partition } from '../partition/partition.ts';
-import { NO_REPLICA, nodeOf } from '../raft/types.ts';
 import type { PeerHello } from '../transport/handshake.ts';
 import { haveSameSettings } from './admission.ts';
 import { findMemberIn, type Member, membersOf } from './member-record.ts';
@@ -18,11 +16,6 @@ import { findMemberIn, type Member, membersOf } from './member-record.ts';
  * a copy of its folder from that time. Such a node could be the second leader of an old cluster. So
  * it doesn't campaign until the others have answered what they would say in an election: a node
  * accepts if it has no data, or no more than this one. Learners don't count, but they can object.
- *
- * Copied folders (`recovery/fork.ts`) don't vouch for each other. If they elected a leader while a
- * node with later entries is down, they would forget its locks. So a copy campaigns only after a
- * voter that is no copy has answered, or all voters have. It also reports its leap until that is
- * committed, because its vote may elect a node that lacks some grants.
  */
 
 /** The end of a replica's log. */
@@ -33,19 +26,8 @@ export interface LogEnd {
   readonly isVoter: boolean;
   /** 0, unless the replica may be a copy whose leap is pending. New tokens must be above this. */
   readonly copyToken: number;
-  /** Whether the replica is a voter, and may have lost leases before that leap. */
+  /** Whether the replica is a voter and a copy (`copies.ts`). */
   readonly hasLostLeases?: boolean;
-}
-
-/** A leap that this node has stored, and that some partition has yet to commit. */
-export interface PendingLeap {
-  readonly lostToken: Token;
-  /** See `Identity`. */
-  readonly hasLostLeases: boolean;
-  /** Whether the data folder is a copy, at the addresses of its original. */
-  readonly awaitsAcceptance: boolean;
-  /** Records that the folder is the original from now on. Never rejects. */
-  readonly markOriginal: () => Promise<void>;
 }
 
 /**
@@ -65,7 +47,6 @@ export interface AcceptanceOptions {
   readonly peers: ReadonlyMap<number, string>;
   /** The nodes in `--peers`. Some of them may have joined after this data was written. */
   readonly listedNodeIds?: readonly number[] | undefined;
-  readonly leap?: PendingLeap | undefined;
   /** Returns why a link to or from a peer is down. */
   readonly findLastError?: ((nodeId: number) => string | undefined) | undefined;
   readonly log: Log;
@@ -78,7 +59,7 @@ export interface AcceptanceOptions {
 /** A majority suffices only after this time, because the last node to answer may know more. */
 const patienceTicks = 1_000 / timing.tickMs;
 
-/** Holds back the elections of partitions that start with this node as only voter, or as a copy. */
+/** Holds back the elections of partitions that start with this node as only voter. */
 export class Acceptance {
   readonly #options: AcceptanceOptions;
   /** The other nodes that are meant to vote. */
@@ -86,9 +67,6 @@ export class Acceptance {
   readonly #learners: readonly number[];
   readonly #answers = new Map<number, Answer>();
   #held: readonly Partition[];
-  #leap: PendingLeap | undefined;
-  #isMarked = false;
-  #heldCopies: readonly Partition[];
   #tickCount = 0;
 
   constructor(options: AcceptanceOptions) {
@@ -102,25 +80,11 @@ export class Acceptance {
     this.#others = othersAs('voter');
     this.#learners = othersAs('learner');
     this.#held = this.#others.length + this.#learners.length === 0 ? [] : alone;
-    this.#leap = options.leap;
-    const isCopy = options.leap?.awaitsAcceptance === true;
-    this.#heldCopies = partitions.filter((each) => isCopy && !alone.includes(each));
-    for (const { raft } of [...this.#held, ...this.#heldCopies]) raft.holdElections(true);
-  }
-
-  /** The answer of this node to its peers. */
-  get logEnds(): readonly LogEnd[] {
-    const copyToken = this.#leap?.lostToken ?? 0;
-    return this.#options.partitions.map(({ raft }) => {
-      const { lastTerm, lastIndex, configuration, self } = raft;
-      const isVoter = configuration.voters.includes(self);
-      const loss = isVoter && this.#leap?.hasLostLeases === true && { hasLostLeases: true };
-      return { lastTerm, lastIndex, isVoter, copyToken, ...loss };
-    });
+    for (const { raft } of this.#held) raft.holdElections('only voter', true);
   }
 
   get #isWaiting(): boolean {
-    return this.#held.length + this.#heldCopies.length > 0;
+    return this.#held.length > 0;
   }
 
   /** Records the hello of a peer. One that has data reports its logs afterwards. */
@@ -133,52 +97,19 @@ export class Acceptance {
 
   receive(nodeId: number, answer: Answer): void {
     if (this.#isWaiting) this.#answers.set(nodeId, answer);
-    if (typeof answer === 'string') return;
-    const { partitions, log } = this.#options;
-    const tokensAbove = tokenOf(answer[0]?.copyToken ?? 0);
-    if (!this.#hasCommitted(tokensAbove) && this.#leap === undefined) {
-      const what = `node ${nodeId} may have started from a copy, so new tokens leap`;
-      log(`${what}; see docs/operate/backup.md`, { peer: nodeId, tokensAbove }, 'warn');
-    }
-    for (const partition of partitions) partition.raiseLostToken(tokensAbove);
   }
 
   /** Called every tick, during a turn. */
   tick(): void {
-    if (!this.#isWaiting) return this.#maybeEndLeap();
+    if (!this.#isWaiting) return;
     this.#tickCount += 1;
     this.#decide();
-    this.#decideCopies();
-    if (!this.#isWaiting || this.#tickCount !== 3 * patienceTicks) return;
-    const asked = new Set([...this.#others, ...this.#heldCopies.flatMap(otherVotersOf)]);
-    const silent = [...asked].filter((id) => !this.#answers.has(id));
-    const what =
-      this.#held.length > 0
-        ? 'granting nothing until a majority of the nodes has accepted the data of this one'
-        : 'the data folder is a copy, so this node waits for the others, which may know more';
-    const advice =
-      'start them; if they are gone, see docs/operate/recover.md#a-node-is-not-accepted';
-    const { log, findLastError } = this.#options;
-    const nodes = silent.map((nodeId) => ({ nodeId, lastError: findLastError?.(nodeId) }));
-    log(`${what}; ${advice}`, { waitingFor: silent.join(), ...lastErrorsField(nodes) }, 'warn');
-  }
-
-  /**
-   * An accepted copy is the original from now on. Nothing accepts a moving copy, except the commit
-   * of its leap.
-   */
-  #maybeEndLeap(): void {
-    const leap = this.#leap;
-    if (leap === undefined) return;
-    if (this.#hasCommitted(leap.lostToken)) this.#leap = undefined;
-    if (this.#isMarked || (this.#leap !== undefined && !leap.awaitsAcceptance)) return;
-    this.#isMarked = true;
-    // Nothing waits for the mark: without it, the next start only leaps once more.
-    void leap.markOriginal();
-  }
-
-  #hasCommitted(token: Token): boolean {
-    return this.#options.partitions.every(({ keyspace }) => keyspace.committed.lastToken >= token);
+    if (!this.#isWaiting) return;
+    logSilence(this.#options, {
+      what: 'granting nothing until a majority of the nodes has accepted the data of this one',
+      silentIds: this.#others.filter((id) => !this.#answers.has(id)),
+      tickCount: this.#tickCount,
+    });
   }
 
   #decide(): void {
@@ -192,9 +123,9 @@ export class Acceptance {
       const verdicts = allAnswers.map((answer) => verdictOf(answer, partition));
       const acceptCount = 1 + answers.filter((it) => verdictOf(it, partition) === 'accepts').length;
       const isAhead = verdicts.includes('leads') || verdicts.includes('knows more');
-      if (!raft.isOnlyVoter) raft.holdElections(false);
+      if (!raft.isOnlyVoter) raft.holdElections('only voter', false);
       else if (mayCount && !isAhead && 2 * acceptCount > 1 + this.#others.length) {
-        raft.holdElections(false);
+        raft.holdElections('only voter', false);
         raft.campaign();
         this.#options.onProgress();
       } else held.push(partition);
@@ -211,41 +142,46 @@ export class Acceptance {
     this.#held = held;
   }
 
-  #decideCopies(): void {
-    this.#heldCopies = this.#heldCopies.filter((partition) => {
-      const voters = otherVotersOf(partition);
-      const answers = this.#answersOf(voters);
-      const ends = answers.map((each) =>
-        typeof each === 'string' ? undefined : each[partition.id],
-      );
-      const hasOriginal = ends.some((end) => end?.isVoter === true && end.copyToken === 0);
-      const isBehind = answers.some((answer) => verdictOf(answer, partition) === 'leads');
-      const isAccepted = !isBehind && (hasOriginal || answers.length === voters.length);
-      const isHeld = !isAccepted && partition.raft.leader === NO_REPLICA;
-      partition.raft.holdElections(isHeld);
-      return isHeld;
-    });
-  }
-
   #answersOf(nodeIds: readonly number[]): readonly Answer[] {
     return [...this.#answers].filter(([id]) => nodeIds.includes(id)).map(([, answer]) => answer);
   }
 }
 
-function otherVotersOf({ raft: { configuration, self } }: Partition): readonly number[] {
-  return configuration.voters.map(nodeOf).filter((nodeId) => nodeId !== nodeOf(self));
+/** Names the nodes whose answers this one lacks, once, after three seconds. */
+export function logSilence(
+  { log, findLastError }: Pick<AcceptanceOptions, 'log' | 'findLastError'>,
+  wait: {
+    readonly what: string;
+    readonly silentIds: readonly number[];
+    readonly tickCount: number;
+  },
+): void {
+  const { what, silentIds, tickCount } = wait;
+  if (tickCount !== 3 * patienceTicks) return;
+  const advice = 'start them; if they are gone, see docs/operate/recover.md#a-node-is-not-accepted';
+  const nodes = silentIds.map((nodeId) => ({ nodeId, lastError: findLastError?.(nodeId) }));
+  log(`${what}; ${advice}`, { waitingFor: silentIds.join(), ...lastErrorsField(nodes) }, 'warn');
+}
+
+/** Returns whether the peer is a voter with a longer log, which can win an election instead. */
+export function leadsOver(end: LogEnd, partition: Partition): boolean {
+  return end.isVoter && isAheadOf(end, partition);
+}
+
+function isAheadOf({ lastTerm, lastIndex }: LogEnd, { raft }: Partition): boolean {
+  return (lastTerm - raft.lastTerm || lastIndex - raft.lastIndex) > 0;
 }
 
 /** `leads`: the peer can win an election, after which this node catches up like any follower. */
 function verdictOf(
   answer: Answer,
-  { id, raft }: Partition,
+  partition: Partition,
 ): 'accepts' | 'undecided' | 'leads' | 'knows more' {
+  const { id, raft } = partition;
   if (typeof answer === 'string') return answer === 'new' || id === 0 ? 'accepts' : 'undecided';
   const end = answer[id];
   if (end === undefined) return 'undecided';
-  const order = end.lastTerm - raft.lastTerm || end.lastIndex - raft.lastIndex;
-  if (order <= 0) return 'accepts';
+  if (!isAheadOf(end, partition)) return 'accepts';
   if (end.isVoter) return 'leads';
   // An only voter sends no entry before it has written it. But an earlier leader may have left a
   // learner ahead.

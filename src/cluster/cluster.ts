@@ -7,12 +7,13 @@ import type { Partition } from '../partition/partition.ts';
 import { incarnationOf, NO_REPLICA, nodeOf, type ReplicaId, replicaOf } from '../raft/types.ts';
 import type { PeerHello, Refusal } from '../transport/handshake.ts';
 import type { LinkDirection, TransportOptions } from '../transport/types.ts';
-import { Acceptance, type AcceptanceOptions, type PendingLeap } from './acceptance.ts';
+import { Acceptance, type AcceptanceOptions } from './acceptance.ts';
 import { AddressBook, type AddressBookOptions } from './address-book.ts';
 import { refusalOf, sortedPeers } from './admission.ts';
 import { Claims } from './claims.ts';
 import type { IncarnationMarks } from './cluster-identity.ts';
 import { type ControlMessage, encodeControl } from './control-message.ts';
+import { Copies, type CopiesOptions, type PendingLeap } from './copies.ts';
 import { Health, type HealthOptions } from './health.ts';
 import {
   findRelief,
@@ -48,7 +49,6 @@ import {
   nextMembership,
   RecordCheck,
 } from './membership.ts';
-import { OldVoters } from './old-voters.ts';
 import { PeerClocks, type PeerClocksOptions } from './peer-clocks.ts';
 import { PeerQuestions, type PeerQuestionsOptions } from './peer-questions.ts';
 import { OldNodes, predecessorsOf } from './predecessors.ts';
@@ -72,10 +72,10 @@ export class Cluster {
   readonly questions: PeerQuestions;
   readonly leftOut: LeftOutNodes;
   readonly oldNodes: OldNodes;
+  readonly copies: Copies;
   readonly #options: ClusterDependencies;
   readonly #addresses: AddressBook;
   readonly #acceptance: Acceptance;
-  readonly #oldVoters: OldVoters;
   readonly #claims: Claims | undefined;
   readonly #recordCheck: RecordCheck | undefined;
   readonly #memories: MemberMemories | undefined;
@@ -99,8 +99,7 @@ export class Cluster {
     this.questions = new PeerQuestions(options, this);
     this.#addresses = new AddressBook(options);
     this.#acceptance = new Acceptance(options);
-    this.#oldVoters = new OldVoters(options);
-    this.#oldVoters.report(options.nodeId, this.#acceptance.logEnds);
+    this.copies = new Copies(options);
     this.#probations = options.partitions.map((partition) => this.#createProbation(partition));
     const [meta] = options.partitions;
     this.#startMs = options.monotonicMs();
@@ -235,7 +234,9 @@ export class Cluster {
       ),
     });
     if (refusal !== undefined) this.#claims?.enqueue(hello, refusal);
-    if (refusal === undefined || refusal.isTemporary === true) this.#acceptance.meet(hello, self);
+    if (refusal !== undefined && refusal.isTemporary !== true) return refusal;
+    this.#acceptance.meet(hello, self);
+    if (hello.waiting !== undefined) this.copies.noteEmpty(hello.nodeId);
     return refusal;
   }
 
@@ -245,20 +246,18 @@ export class Cluster {
     this.settings.linkUp(hello.nodeId);
     this.leftOut.linkUp(hello.nodeId);
     if (hello.waiting !== undefined) return;
-    const { nodeId, sendControl } = this.#options;
-    const ends = this.#acceptance.logEnds;
-    sendControl(hello.nodeId, encodeControl({ kind: 'logs', nodeId, ends }));
+    if (direction === 'incoming') this.copies.forget(hello.nodeId);
+    this.#options.sendControl(hello.nodeId, encodeControl(this.#logsReport()));
   }
 
   linkDown(nodeId: number, direction: LinkDirection): void {
     this.health.linkDown(nodeId, direction);
-    if (direction === 'incoming') this.#oldVoters.linkDown(nodeId);
   }
 
   /** Called every tick. */
   tick(): void {
     this.#acceptance.tick();
-    this.#oldVoters.count();
+    if (this.copies.tick()) this.#sendToAll(this.#logsReport());
     this.#claims?.tick();
     this.settingChanges?.check();
     this.questions.tick();
@@ -351,7 +350,7 @@ export class Cluster {
         return this.#options.onLeftOut?.(message);
       case 'logs':
         this.#acceptance.receive(message.nodeId, message.ends);
-        return this.#oldVoters.report(message.nodeId, message.ends);
+        return this.copies.receive(message.nodeId, message.ends);
       case 'health':
         return this.health.receive(message.nodeId, message.report);
       case 'delay':
@@ -447,6 +446,10 @@ export class Cluster {
   #pinOf(partition: number): number | undefined {
     const pin = this.#pins.get(partition);
     return pin === undefined || this.#options.monotonicMs() > pin.untilMs ? undefined : pin.nodeId;
+  }
+
+  #logsReport(): ControlMessage {
+    return { kind: 'logs', nodeId: this.nodeId, ends: this.copies.logEnds };
   }
 
   #sendToAll(message: ControlMessage): void {
@@ -566,6 +569,7 @@ export interface ClusterStart {
   readonly isMoving?: boolean;
   /** See `AcceptanceOptions`. */
   readonly listedNodeIds?: readonly number[];
+  /** See `CopiesOptions`. */
   readonly leap?: PendingLeap | undefined;
   readonly listen: TransportOptions['listen'];
   readonly openPort?: TransportOptions['openPort'];
@@ -581,6 +585,7 @@ export interface ClusterDependencies
   extends AcceptanceOptions,
     AddressBookOptions,
     ComparisonOptions,
+    CopiesOptions,
     HealthOptions {
   readonly clusterId: string;
   /** The `host:port` that clients connect to. */

@@ -38,7 +38,7 @@ export type ControlMessage =
   | ({ readonly kind: 'clock-reading' } & ClockReading)
   /** To a node that is back: a reply has ignored its subscribers. */
   | ({ readonly kind: 'left-out' } & LeftOutNotice)
-  /** To a node that has just connected: the sender's logs, by partition; see `Acceptance`. */
+  /** To every node: the sender's logs, by partition; see `Acceptance` and `Copies`. */
   | { readonly kind: 'logs'; readonly nodeId: number; readonly ends: readonly LogEnd[] }
   /** To every node: the sender's health. */
   | { readonly kind: 'health'; readonly nodeId: number; readonly report: HealthReport }

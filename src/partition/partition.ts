@@ -309,7 +309,8 @@ export class Partition {
     this.#isCommitUnannounced = false;
     this.#keyspace.committed.packUnused();
     this.policies.tick();
-    this.policies.recovery.follow(this.#keyspace, this.servingTerm > 0);
+    if (this.servingTerm > 0) this.policies.recovery.follow(this.#keyspace);
+    if (this.raft.isCopy) this.#maybeEndCopy();
     this.raft.tick(writeTicks);
     if (!this.raft.hasOutputToSend) this.#followRole();
   }
@@ -411,15 +412,6 @@ export class Partition {
     if (token > this.#lostToken) this.#lostToken = token;
     this.raft.leapTerm(termAfterFork(token));
     if (this.#ready && this.#keyspace.lastToken < token) this.#keyspace.raiseToken(token);
-  }
-
-  /**
-   * Calls for a recovery period, which begins at once if this replica leads. Must be called during
-   * a turn, and after `raiseLostToken`; see `RecoveryPeriod.callFor`.
-   */
-  callForRecovery(afterToken: number | undefined): void {
-    this.policies.recovery.callFor(afterToken);
-    this.policies.recovery.follow(this.#keyspace, this.servingTerm > 0);
   }
 
   /** Applies committed entries and releases the outcomes that were waiting for them. */
@@ -548,6 +540,13 @@ export class Partition {
     if (!this.#isCommitUnannounced) this.raft.announceIfIdle();
   }
 
+  /** A copy has caught up once it has applied all that was committed before it started. */
+  #maybeEndCopy(): void {
+    const { isLeader, term, firstReportedCommitIndex = Infinity } = this.raft;
+    const hasOlderEntries = isLeader || this.#appliedIndex >= firstReportedCommitIndex;
+    if (hasOlderEntries && this.#appliedTerm === term) this.raft.isCopy = false;
+  }
+
   #leadsStill(): boolean {
     return this.raft.isLeader && this.raft.term === this.#ledTerm;
   }
@@ -606,6 +605,7 @@ export class Partition {
       this.#keyspace.pausedAtMs = this.#appliedTimeMs;
       this.policies.termBegan({ fromMs: this.#appliedTimeMs, untilMs: entry.timeMs });
     }
+    if (this.id > 0) this.policies.recovery.entryApplies(entry, this.#keyspace);
     if (entry.kind === 'effects') {
       const own = entry.term === this.#ledTerm && this.#keyspace.oldestPendingIndex === entry.index;
       const tell: EffectListener = (effect, previous) => {
@@ -736,7 +736,7 @@ export class Partition {
     const floor = tokenOf(Math.max(this.#lostToken, this.#tokensAbove, committed.tokenCeiling));
     if (lastToken < floor) this.#keyspace.raiseToken(floor);
     this.#tokenCeiling = committed.tokenCeiling;
-    this.policies.recovery.follow(this.#keyspace, true);
+    this.policies.recovery.follow(this.#keyspace);
   }
 
   #setKeyspaceTime(delayMs: number): void {

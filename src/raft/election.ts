@@ -186,6 +186,9 @@ function sendToVoters(replica: Replica, message: PreVote | RequestVote): void {
 
 const noPayload = Buffer.alloc(0);
 
+/** Marks the no-op of a leader that may lack committed entries. 0.11.0 stores and ignores it. */
+const electedByCopy = Buffer.of(1);
+
 /**
  * Becomes a follower in `term`, which may be the current one. `leader` is `NO_REPLICA` if unknown.
  */
@@ -271,7 +274,7 @@ function becomeLeader(replica: Replica): void {
     term: replica.term,
     timeMs: replica.clampTime(replica.timeMs),
     kind: 'noop',
-    payload: noPayload,
+    payload: replica.isCopy || replica.copyVoteTerm === replica.term ? electedByCopy : noPayload,
   });
 }
 

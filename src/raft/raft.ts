@@ -34,7 +34,14 @@ import {
   hasCommittedInTerm,
   type PeerProgress,
 } from './progress.ts';
-import { emptyOutput, type Output, type RaftOptions, Replica, type Role } from './replica.ts';
+import {
+  emptyOutput,
+  type HoldReason,
+  type Output,
+  type RaftOptions,
+  Replica,
+  type Role,
+} from './replica.ts';
 import {
   appendEntry,
   receiveAppendAccepted,
@@ -109,6 +116,11 @@ export class Raft {
   /** The leader of the current term, or `NO_REPLICA` if it is unknown. */
   get leader(): ReplicaId {
     return this.#replica.leader;
+  }
+
+  /** Whether this replica leads, or has heard from its leader within an election timeout. */
+  get hasActiveLeader(): boolean {
+    return hasActiveLeader(this.#replica);
   }
 
   get commitIndex(): Index {
@@ -221,8 +233,23 @@ export class Raft {
   }
 
   /** A replica that is held starts no election. It still votes, and follows a leader. */
-  holdElections(isHeld: boolean): void {
-    this.#replica.isHeld = isHeld;
+  holdElections(reason: HoldReason, isHeld: boolean): void {
+    if (isHeld) this.#replica.holds.add(reason);
+    else this.#replica.holds.delete(reason);
+  }
+
+  /** Whether this replica may have forgotten entries. If it is elected, it marks its no-op. */
+  get isCopy(): boolean {
+    return this.#replica.isCopy;
+  }
+
+  set isCopy(isCopy: boolean) {
+    this.#replica.isCopy = isCopy;
+  }
+
+  /** Reports that the next vote comes from a copy. If this replica wins, it marks its no-op. */
+  noteCopyVote(term: Term): void {
+    this.#replica.copyVoteTerm = Math.max(this.#replica.copyVoteTerm, term);
   }
 
   /**

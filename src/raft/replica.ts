@@ -41,6 +41,8 @@ export interface RaftOptions {
   readonly prng: Prng;
 }
 
+export type HoldReason = 'only voter' | 'copy';
+
 export type Role = 'follower' | 'pre-candidate' | 'candidate' | 'leader';
 
 /** The leader's volatile state, created with every election (thesis Figure 3.1). */
@@ -111,7 +113,11 @@ export class Replica {
   /** See `Raft.tick`. */
   writeTicks = 0;
   /** See `Raft.holdElections`. */
-  isHeld = false;
+  readonly holds = new Set<HoldReason>();
+  /** See `Raft.isCopy`. */
+  isCopy = false;
+  /** The last term in which a copy has voted for this replica. */
+  copyVoteTerm = 0;
   /** See `Raft.becomeReluctant`. */
   isReluctant = false;
   /** See `Raft.leapTerm`. */
@@ -177,7 +183,7 @@ export class Replica {
    * has the longest log and must win the election itself (thesis 4.2.2).
    */
   get mayCampaign(): boolean {
-    if (this.installation !== undefined || this.isHeld) return false;
+    if (this.installation !== undefined || this.holds.size > 0) return false;
     const configurations = this.configurations.from(this.commitIndex);
     return configurations.some((configuration) => isVoterIn(configuration, this.self));
   }

@@ -46,7 +46,8 @@ export const NO_REPLICA = replicaIdOf(0);
 
 /**
  * `noop` starts a term (thesis 6.4), `effects` contains the changes of one turn, `time` advances
- * log time while leases exist, and `configuration` changes the members.
+ * log time while leases exist, and `configuration` changes the members. A `noop` has a payload only
+ * if its leader needed the vote of a copy (`Raft.isCopy`).
  */
 export type EntryKind = 'noop' | 'effects' | 'time' | 'configuration';
 

@@ -81,7 +81,7 @@ export class Checkpointer {
   async write(partition: Partition): Promise<void> {
     while (this.#running !== undefined) await this.#running;
     if (this.#isStopped) return;
-    if (this.#hasMoved(partition) && knowsMembers(partition)) await this.#begin(partition);
+    if (this.#hasMoved(partition) && isComplete(partition)) await this.#begin(partition);
   }
 
   /** Resolves when no checkpoint is running. */
@@ -111,7 +111,7 @@ export class Checkpointer {
         partition === retaining ||
         partition.keyspace.committed.changedRowCount >= limits.checkpointRowCount ||
         this.#hasLongLog(partition);
-      return isDue && this.#hasMoved(partition) && knowsMembers(partition);
+      return isDue && this.#hasMoved(partition) && isComplete(partition);
     });
   }
 
@@ -152,7 +152,7 @@ export class Checkpointer {
     const [id] = this.#store.pinningPartitions;
     const partition = id === undefined ? undefined : this.#partitions[id];
     if (partition === undefined || !this.#hasMoved(partition)) return undefined;
-    return knowsMembers(partition) ? partition : undefined;
+    return isComplete(partition) ? partition : undefined;
   }
 
   /**
@@ -209,11 +209,12 @@ export class Checkpointer {
 }
 
 /**
- * Whether the applied log contains the partition's members. A replica that has just joined may not
- * have them yet, and a snapshot without them would be useless to other replicas.
+ * Whether a checkpoint would keep all that the applied log says. A replica that has just joined may
+ * not know the members yet, and a snapshot without them would be useless to other replicas. The
+ * call for a recovery period is only in a no-op, until the period's record follows.
  */
-function knowsMembers({ raft, appliedIndex }: Partition): boolean {
-  return raft.configurationAt(appliedIndex).voters.length > 0;
+function isComplete({ raft, appliedIndex, policies }: Partition): boolean {
+  return raft.configurationAt(appliedIndex).voters.length > 0 && !policies.recovery.isCalledFor;
 }
 
 /** The current segment and the previous one. */

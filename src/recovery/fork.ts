@@ -1,7 +1,7 @@
 import fs from 'node:fs';
 import path from 'node:path';
 import type { Log } from '../base/log.ts';
-import type { PendingLeap } from '../cluster/acceptance.ts';
+import type { PendingLeap } from '../cluster/copies.ts';
 import { beginRestore } from '../keyspace/checkpoint.ts';
 import { CommittedState } from '../keyspace/committed-state.ts';
 import { decodeEffects } from '../keyspace/effect.ts';
@@ -25,10 +25,10 @@ import { tokenAfterFork } from './restored-tokens.ts';
  *      to that token before it grants anything as its leader.
  *   2. Another node may lead. So until the leap is in its log, a cluster node reports the token to
  *      its peers, also after a restart, and their leaders raise the tokens at once.
- *   3. A copy is marked as the original after step 1, in a cluster once the others accept it.
+ *   3. A copy is marked as the original after step 1, in a cluster once it has caught up.
  *
  * A copy, a repaired folder and a start-over may also have lost leases. The identity file notes
- * that with the leap, and a recovery period begins in the entry that raises the tokens.
+ * that with the leap, and its replicas then count as copies (`cluster/copies.ts`).
  */
 
 interface ForkOptions {
@@ -75,11 +75,10 @@ export async function leapIfForked(
 
 /** Informs the loaded partitions of a leap that they have yet to commit. */
 export function passLeap(leap: PendingLeap, partitions: readonly Partition[], store: Store): void {
-  if (store.identity.peers.size > 1) {
-    // The other nodes may have the leases, so `OldVoters` decides on a recovery period.
-    for (const each of partitions) each.raiseLostToken(leap.lostToken);
-  } else if (leap.hasLostLeases) {
-    for (const each of partitions.slice(1)) each.callForRecovery(leap.lostToken);
+  for (const partition of partitions) {
+    partition.raft.isCopy = leap.hasLostLeases;
+    // A single node's tokens leap when it leads, and its terms needn't.
+    if (store.identity.peers.size > 1) partition.raiseLostToken(leap.lostToken);
   }
 }
 

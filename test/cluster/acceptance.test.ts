@@ -1,4 +1,4 @@
-import { expect, test, vi } from 'vitest';
+import { expect, test } from 'vitest';
 import { Acceptance, type AcceptanceOptions, type LogEnd } from '../../src/cluster/acceptance.ts';
 import { RefusalWatch } from '../../src/cluster/admission.ts';
 import { memberKey } from '../../src/cluster/member-record.ts';
@@ -23,7 +23,7 @@ function entryOf(nodeId: number, role: string) {
   return { kind: 'effects', payload: encodeEffects([{ kind: 'put', lease, minted: true }]) };
 }
 
-interface Start extends Pick<AcceptanceOptions, 'leap' | 'listedNodeIds'> {
+interface Start extends Pick<AcceptanceOptions, 'listedNodeIds'> {
   readonly voters?: readonly number[];
   readonly votedFor?: number;
 }
@@ -34,13 +34,10 @@ function start(
   { voters = [1], votedFor = 1, ...rest }: Start = {},
 ) {
   const isHeld = [false, false];
-  const lostTokens = [0, 0];
   const committed = new CommittedState(1);
-  const logged: string[] = [];
   const partitions = [0, 1].map((id) => ({
     id,
     appliedIndex: 0,
-    raiseLostToken: (token: number) => lostTokens.splice(id, 1, token),
     keyspace: { committed },
     raft: {
       ...{ self: replicaOf(1, 1), term: 5, lastTerm: 5, lastIndex: 10, leader: NO_REPLICA },
@@ -48,7 +45,7 @@ function start(
       isOnlyVoter: voters.length === 1,
       configuration: { voters: voters.map((nodeId) => replicaOf(nodeId, 1)), outgoing: [] },
       findEntriesAfter: () => entries,
-      holdElections: (is: boolean) => isHeld.splice(id, 1, is),
+      holdElections: (_: string, is: boolean) => isHeld.splice(id, 1, is),
       campaign: () => undefined,
     },
   })) as unknown as Partition[];
@@ -58,7 +55,7 @@ function start(
       nodeId: 1,
       partitions,
       peers,
-      log: (line) => logged.push(line),
+      log: () => undefined,
       onProgress: () => undefined,
     },
     ...rest,
@@ -69,9 +66,7 @@ function start(
     return isHeld;
   };
   const report = (nodeId: number, end: LogEnd) => acceptance.receive(nodeId, [end, end]);
-  const commit = (token: number) =>
-    committed.apply({ kind: 'raise-token', token: tokenOf(token) }, 0);
-  return { acceptance, heldAfter, report, commit, rejections, lostTokens, logged };
+  return { acceptance, heldAfter, report, rejections };
 }
 
 test('an only voter waits for the other nodes, however long they are silent', () => {
@@ -139,58 +134,6 @@ test('it waits for a majority of the nodes that only --peers names', () => {
   expect(heldAfter(1_000)).toEqual([true, true]);
   report(2, { lastTerm: 0, lastIndex: 0, isVoter: false, copyToken: 0 });
   expect(heldAfter(1)).toEqual([false, false]);
-});
-
-const sameEnd = { lastTerm: 5, lastIndex: 10, isVoter: true };
-const [original, copied] = [0, 7].map((copyToken) => ({ ...sameEnd, copyToken }));
-
-test.each([
-  ['silence', [], true],
-  ['another copy', [copied], true],
-  ['an original', [original], false],
-  ['a node that has just joined', [{ ...original, isVoter: false }], true],
-  ['a copy on each node', [copied, copied], false],
-  ['a voter that is ahead', [copied, { ...original, lastIndex: 11 }], true],
-])('%s decides whether a copy waits', (_, ends, isHeld) => {
-  const leap = {
-    lostToken: tokenOf(9),
-    hasLostLeases: true,
-    awaitsAcceptance: true,
-    markOriginal: vi.fn(),
-  };
-  const { heldAfter, report } = start([], { voters: [1, 2, 3], leap });
-  for (const [at, end] of ends.entries()) report(at + 2, end as LogEnd);
-  expect(heldAfter(100)).toEqual([isHeld, isHeld]);
-  expect(leap.markOriginal).toHaveBeenCalledTimes(isHeld ? 0 : 1);
-});
-
-test.each([true, false])('a leap is reported until it is committed (copy: %s)', (isCopy) => {
-  const leap = {
-    lostToken: tokenOf(9),
-    hasLostLeases: true,
-    awaitsAcceptance: isCopy,
-    markOriginal: vi.fn(),
-  };
-  const { acceptance, heldAfter, report, commit } = start([], { voters: [1, 2, 3], leap });
-  expect(heldAfter(1)).toEqual([isCopy, isCopy]);
-  report(2, original as LogEnd);
-  commit(8);
-  heldAfter(100);
-  expect(acceptance.logEnds[1]?.copyToken).toBe(9);
-  expect(leap.markOriginal).toHaveBeenCalledTimes(isCopy ? 1 : 0);
-  commit(9);
-  heldAfter(100);
-  expect([acceptance.logEnds[1]?.copyToken, leap.markOriginal.mock.calls.length]).toEqual([0, 1]);
-});
-
-test('an original leaps with a copy, whose vote may elect it, and logs that', () => {
-  const { report, commit, lostTokens, logged } = start([], { voters: [1, 2, 3] });
-  report(3, { ...sameEnd, copyToken: 0 });
-  report(2, { ...sameEnd, copyToken: 7 });
-  expect(lostTokens).toEqual([7, 7]);
-  commit(7);
-  report(2, { ...sameEnd, copyToken: 7 });
-  expect(logged).toEqual([expect.stringMatching(/^node 2 may have started from a copy.*leap/)]);
 });
 
 test.each([

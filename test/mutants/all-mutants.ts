@@ -3,6 +3,7 @@ import { classes } from './classes.ts';
 import { clientMutants } from './client-mutants.ts';
 import { connectionMutants } from './connection-mutants.ts';
 import { containmentMutants } from './containment-mutants.ts';
+import { copyMutants } from './copy-mutants.ts';
 import { departureMutants } from './departure-mutants.ts';
 import { divergenceMutants } from './divergence-mutants.ts';
 import { doctorMutants } from './doctor-mutants.ts';
@@ -44,6 +45,7 @@ export const mutants: readonly Mutant[] = [
   ...divergenceMutants,
   ...successionMutants,
   ...recoveryMutants,
+  ...copyMutants,
   ...departureMutants,
   ...pollerMutants,
   ...doctorMutants,
@@ -63,8 +65,9 @@ export const classMutants: readonly Mutant[] = classes.flatMap(({ id }) =>
  * instead of a mutant, such as AppendEntries 5 in Figure 3.1.
  */
 export const ruleMutants: readonly Mutant[] = mutants.flatMap((mutant): readonly Mutant[] => {
-  // Replicas never lose their disks in the tests of the core, which B32 needs.
+  // Replicas never lose their disks in the tests of the core, which B32 and the copies need.
   const isInCore = mutant.edits.every(({ file }) => file.startsWith('src/raft/'));
-  if (isInCore && mutant.name !== 'B32') return [{ ...mutant, catcher: 'core' }];
+  const needsLoss = mutant.name === 'B32' || mutant.catcher === 'copies';
+  if (isInCore && !needsLoss) return [{ ...mutant, catcher: 'core' }];
   return mutant.classId === undefined ? [mutant] : [];
 });

@@ -14,6 +14,7 @@ export function openCatcher(options: CatcherOptions): Promise<RunSeed> {
   if (options.catcher === 'divergence') return openDivergence();
   if (options.catcher === 'succession') return openSuccession();
   if (options.catcher === 'recovery') return openRecovery();
+  if (options.catcher === 'copies') return openCopies();
   if (options.catcher === 'pollers') return openPollers();
   if (options.catcher === 'departures') return openDepartures();
   if (options.catcher === 'story' && options.story) return openStory(options.story);
@@ -77,6 +78,11 @@ async function openPollers(): Promise<RunSeed> {
 async function openRecovery(): Promise<RunSeed> {
   const { runRecovery } = await import('../sim/scenarios/recovery.ts');
   return catcherOf(runRecovery);
+}
+
+async function openCopies(): Promise<RunSeed> {
+  const { runCopies } = await import('../sim/scenarios/copies.ts');
+  return catcherOf(runCopies);
 }
 
 async function openSuccession(): Promise<RunSeed> {

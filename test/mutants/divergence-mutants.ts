@@ -67,7 +67,7 @@ export const divergenceMutants: readonly Mutant[] = [
   mutant('diverged-blocks', 'a diverged node never passes on its longer log', [
     partition,
     'this.raft.becomeReluctant()',
-    'this.raft.holdElections(true)',
+    'this.raft.holdElections("only voter", true)',
   ]),
   mutant('needed-voter-replaced', 'a node gives up a log that the majority needs', [
     'cluster/administration',

@@ -16,16 +16,6 @@ export const recoveryMutants: readonly Mutant[] = [
     from: 'kept !== undefined',
     to: 'false',
   }),
-  mutant('recovery-needs-all', 'a majority of copies begins no recovery period', {
-    file: 'src/cluster/old-voters.ts',
-    from: '2 * tokens.length > voters.length',
-    to: 'tokens.length === voters.length',
-  }),
-  mutant('recovery-counts-for-ever', 'copies that have caught up still count as old', {
-    file: 'src/cluster/old-voters.ts',
-    from: 'this.#leaps.clear()',
-    to: 'void 0',
-  }),
   mutant('start-over-not-passed', 'only the node that was told knows of a start-over', {
     file: 'src/cluster/bootstrap.ts',
     from: 'startsOver === true ? {',

@@ -112,8 +112,13 @@ test('a leap after a wrong clock may put tokens ahead, but never to 15 digits', 
 });
 
 test('the model excuses a majority, or one old copy while another node is stopped', () => {
-  const lossesOf = (kinds: readonly Origin['kind'][], stopped = [1], clusterId = 'old') => {
-    const copy = { clusterId, completeUntilMs: 10, members: [1, 2, 3] };
+  const lossesOf = (
+    kinds: readonly Origin['kind'][],
+    stopped = [1],
+    clusterId = 'old',
+    evidence?: 'copy',
+  ) => {
+    const copy = { clusterId, evidence, completeUntilMs: 10, members: [1, 2, 3] };
     const origins = new Map<number, Origin>(
       kinds.map((kind, at) => [at + 1, kind === 'empty' ? { kind } : { ...copy, kind }]),
     );
@@ -123,6 +128,7 @@ test('the model excuses a majority, or one old copy while another node is stoppe
   expect(lossesOf(['noticeable'], [1, 2, 3], 'restored')).toEqual([]);
   expect(lossesOf(['snapshot'])).toEqual([]);
   expect(lossesOf(['snapshot'], [1, 2])).toEqual(['early vote 20']);
+  expect(lossesOf(['noticeable'], [1, 2], 'old', 'copy')).toEqual(['recovered 20']);
   expect(lossesOf(['noticeable', 'empty'])).toEqual(['given up 10']);
   expect(lossesOf(['noticeable', 'snapshot'])).toEqual(['given up 10']);
   expect(lossesOf(['snapshot', 'snapshot'])).toEqual(['given up 10', 'unnoticeable 10']);

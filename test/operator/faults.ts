@@ -23,6 +23,7 @@ const faultKinds = [
   'snapshots of all nodes',
   'move',
   'abandoned move',
+  'copy and lagging node',
   'rsync',
   'rsync --inplace',
   'rsync from a running node',

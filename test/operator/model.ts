@@ -4,16 +4,16 @@ import type { Loss } from './checker.ts';
  * The documented cases in which the nodes forget grants. They follow from the operator's actions
  * alone, never from what the nodes report. All but the first may give a lock a second holder.
  *
- *   recovered      The cluster was restored or started over, or a majority of the nodes knows that
- *                  it has copied or repaired folders. The nodes must wait for the old holders.
- *   given up       A majority of the nodes has old copies or none, but too few of them know that.
+ *   recovered      The cluster was restored or started over, or each node with an old folder knows
+ *                  that it was copied or repaired. The nodes must wait for the old holders.
+ *   given up       A majority of the nodes has old copies or none, but not all of them know that.
  *                  Locks granted after the copy are forgotten, but tokens must still grow.
  *   unnoticeable   The same, but no node of that majority can know: each is empty, was rolled back
  *                  in place by a volume snapshot, or still has the folder of a replaced cluster.
  *                  Tokens may repeat.
- *   early vote     One node was rolled back while another was stopped, so it may vote before a
- *                  leader's heartbeat proves the loss. Only grants that some node may have lacked
- *                  are excused.
+ *   early vote     One node was rolled back without knowing it while another was stopped, so it may
+ *                  vote before a leader's heartbeat proves the loss. Only grants that some node may
+ *                  have lacked are excused.
  *   two copies     Two copies of a cluster run at the same time, and neither knows the other's
  *                  grants.
  *
@@ -65,17 +65,20 @@ export function lossesIn(situation: Situation): readonly (Loss & { clusterId: st
       const other = origins.get(member);
       return other?.kind !== 'empty' && other?.clusterId === clusterId ? [other.evidence] : [];
     });
-    const areCopies = isMajority(old) && !old.includes(undefined);
+    const areCopies = !old.includes(undefined);
     const kind = origin.evidence === 'restore' || areCopies ? 'recovered' : 'given up';
     if (isMajority(allies)) losses.push({ kind, fromMs, untilMs });
     if (origin.kind === 'snapshot' && isMajority(unaware)) {
       losses.push({ kind: 'unnoticeable', fromMs, untilMs });
     }
     const isOtherStopped = members.some((other) => other !== id && stopped.has(other));
-    // One copy and a current node can elect a leader before the other copy has started.
-    const mayVoteEarly = !isMajority(allies) || (areCopies && allies.length < members.length);
-    if (mayVoteEarly && clusterId === situation.clusterId && isOtherStopped) {
-      losses.push({ kind: 'early vote', fromMs: healthyAtMs, untilMs });
+    // One copy and a lagging node can elect a leader.
+    if (
+      !(isMajority(allies) && !areCopies) &&
+      clusterId === situation.clusterId &&
+      isOtherStopped
+    ) {
+      losses.push({ kind: areCopies ? 'recovered' : 'early vote', fromMs: healthyAtMs, untilMs });
     }
     return losses.map((loss) => ({ ...loss, clusterId }));
   });

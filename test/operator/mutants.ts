@@ -18,7 +18,9 @@ const floor = { file: 'src/keyspace/keyspace.ts', from: 'Math.max(this.lastToken
 
 /** Each mutant removes one part of the rule for forks, or of clock-based tokens. */
 export const mutants: Readonly<Record<string, Mutant>> = {
-  'no-acceptance': { edits: [{ file: 'src/raft/replica.ts', from: ' || this.isHeld', to: '' }] },
+  'no-acceptance': {
+    edits: [{ file: 'src/raft/replica.ts', from: ' || this.holds.size > 0', to: '' }],
+  },
   'no-move-leap': {
     edits: [{ file: fork, from: 'if (isMoving || isCopy)', to: 'if (isCopy)' }],
     opening: 'snapshots elsewhere',
@@ -30,6 +32,10 @@ export const mutants: Readonly<Record<string, Mutant>> = {
   'no-period-after-copy': {
     edits: [{ file: fork, from: 'isCopy || awaitsPeriod', to: 'false' }],
     opening: 'copies in place',
+  },
+  'no-period-after-vote': {
+    edits: [{ file: 'src/raft/election.ts', from: '? electedByCopy :', to: '? noPayload :' }],
+    opening: 'copy and lagging node',
   },
   'no-period-after-restore': {
     edits: [{ file: 'src/recovery/restore.ts', from: 'if (!hasWaited)', to: 'if (false)' }],

@@ -2,7 +2,7 @@ import fs from 'node:fs';
 import { join } from 'node:path';
 import { askOnce } from '../harness/connection.ts';
 import { elapse } from '../harness/elapse.ts';
-import type { Prng } from '../harness/prng.ts';
+import { type Prng, shuffled } from '../harness/prng.ts';
 import { restoreChangedFiles } from './changed-files.ts';
 import { type AccidentKind, accidentKinds, clockFaultKinds } from './faults.ts';
 import { findClusterId, type Machine, markAgeMsMax, siteCount, type World } from './machines.ts';
@@ -32,6 +32,7 @@ const slips = [
   'snapshots elsewhere',
   'old only voter',
   'copies in place',
+  'copy and lagging node',
   'changed files',
   'abandoned move',
 ] as const;
@@ -47,7 +48,9 @@ export type Opening = (typeof openings)[number];
 
 /** The time in which clients get locks that a copy lacks, or try those of others. */
 const workMs = 600;
-const healMsMax = 15_000;
+/** A copy's vote counts only after this time without a leader. */
+const copyPatienceMs = 10_000;
+const healMsMax = 15_000 + copyPatienceMs;
 /** `rsync` compares whole seconds, so it may skip a file written this soon after a copy. */
 const sameSecondMs = 1_050;
 const hourMs = 3_600_000;
@@ -115,6 +118,7 @@ export class Operator {
     if (opening === 'lone restore') await this.#restore(world.machine(1), []);
     else if (opening === 'snapshots elsewhere') await this.#move('snapshot');
     else if (opening === 'abandoned move') await this.#abandonMove();
+    else if (opening === 'copy and lagging node') await this.#lagBesideCopy();
     else if (opening !== 'copies in place') await this.#haveAccident(opening);
     else if (world.members.length > 1 && this.#random.oneIn(2)) await this.#outliveCopies();
     else await this.#putBack(world.nodes, 'cp');
@@ -134,6 +138,25 @@ export class Operator {
     await elapse(4 * workMs);
   }
 
+  /** One node misses some grants. It then starts with a copy that lacks them too, and no third. */
+  async #lagBesideCopy(): Promise<void> {
+    const world = this.#world;
+    const [lagging, copied, keeper] = shuffled(world.nodes, this.#random);
+    if (!lagging || !copied || !keeper || !(await world.confirmHealth())) return;
+    world.note(`STEP ${lagging.name} lags, and starts with a copy of ${copied.name}`);
+    const copies = this.#takeCopies([copied]);
+    await world.stop([lagging]);
+    await world.untilLed(keeper);
+    await elapse(2 * workMs);
+    await world.stop([keeper]);
+    await this.#putBack([copied], 'cp', copies);
+    world.start([lagging]);
+    await world.untilStarted([lagging, copied]);
+    await elapse(copyPatienceMs);
+    if (await world.untilLed(lagging)) world.faults.add('copy and lagging node');
+    await elapse(2 * workMs);
+  }
+
   /** A step that appears twice is twice as likely. */
   #steps(): readonly (() => unknown)[] {
     const world = this.#world;
@@ -145,6 +168,7 @@ export class Operator {
     const forCluster = [
       () => this.#move(random.pick(['mv', 'cp', 'snapshot'] as const)),
       () => this.#abandonMove(),
+      () => this.#lagBesideCopy(),
       () => this.#changeMembers(node),
       () => this.#restart([node], () => world.empty([node])),
     ];

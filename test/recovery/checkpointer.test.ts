@@ -1,4 +1,4 @@
-import { afterAll, expect, onTestFinished, test } from 'vitest';
+import { afterAll, expect, onTestFinished, test, vi } from 'vitest';
 import { AssertionError, FencepostError } from '../../src/base/errors.ts';
 import { limits } from '../../src/base/limits.ts';
 import { CommittedState } from '../../src/keyspace/committed-state.ts';
@@ -214,6 +214,20 @@ test('no checkpoint is written while the replica does not know its members', asy
     const checkpointer = new Checkpointer(store, [changedPartition([])]);
     checkpointer.maybeBegin();
     await expect(checkpointer.idle()).resolves.toBeUndefined();
+  }
+});
+
+test('no checkpoint hides a no-op that calls for a recovery period', async () => {
+  const partition = changedPartition();
+  const { keyspace, policies } = partition;
+  const checkpoint = vi.fn(() => Promise.resolve());
+  const checkpointer = new Checkpointer(storeThat(checkpoint), [partition]);
+  const place = { index: indexOf(1), term: termOf(1), timeMs: 0, payload: Buffer.of(1) };
+  for (const kind of ['noop', 'time', 'effects'] as const) {
+    policies.recovery.entryApplies({ ...place, kind }, keyspace);
+    while (checkpointer.maybeBegin());
+    await checkpointer.idle();
+    expect(checkpoint).toHaveBeenCalledTimes(kind === 'effects' ? 1 : 0);
   }
 });
 

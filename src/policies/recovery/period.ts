@@ -4,6 +4,7 @@ import type { Work } from '../../commands/connection/work.ts';
 import type { Keyspace } from '../../keyspace/keyspace.ts';
 import type { Lease } from '../../keyspace/lease.ts';
 import { findRecoveryMs, recoveryPlaceOf, recoveryStates } from '../../keyspace/recovery-record.ts';
+import type { Entry } from '../../raft/types.ts';
 import { type ErrorReply, ownError, type Reply } from '../../resp/reply.ts';
 import type { PolicyContext } from '../context.ts';
 import { longestAcquisitionMs } from './acquisitions.ts';
@@ -13,9 +14,9 @@ import { longestAcquisitionMs } from './acquisitions.ts';
  * before the recovery, and the clients of one lock ask for the same time to live. So a new lease is
  * safe once the time to live that its request asks for has passed since the recovery.
  *
- * `restore` writes the period's record into the new data. In all other cases, the node informs its
- * partitions that leases may be lost (`recovery/fork.ts`, `cluster/old-voters.ts`), and their
- * leaders write the record before they run a command.
+ * `restore` writes the period's record into the new data. In all other cases, a leader that needed
+ * a copy's vote marks its no-op (`cluster/copies.ts`). That leader, or the next one, then writes
+ * the record in its first entry with effects, before it runs a command.
  */
 
 /** The recovery period of one replica. */
@@ -26,26 +27,28 @@ export class RecoveryPeriod {
   #mayRun = false;
   #lastRefusal: { readonly reply: ErrorReply; readonly dueMs: number } | undefined;
 
-  /** @param afterToken the token of the leap that followed the loss; undefined to withdraw it */
-  callFor(afterToken: number | undefined): void {
-    this.#afterToken = afterToken;
+  /** Whether an applied no-op calls for a period that has yet to be committed. */
+  get isCalledFor(): boolean {
+    return this.#afterToken !== undefined;
   }
 
-  /** Returns whether a period that began after the leap to this token is committed. */
-  hasBegun({ committed }: Keyspace, afterToken: number): boolean {
-    const { db, key } = recoveryPlaceOf(committed);
-    return (committed.find(db, key)?.token ?? 0) > afterToken;
+  /** Calls for a period, which the leader begins in `follow`. */
+  callFor({ committed }: Keyspace): void {
+    this.#afterToken = committed.lastToken;
   }
 
-  /**
-   * Called every tick, and before a new leader runs its first command.
-   *
-   * @param isLeading whether effects may be added. The tokens must have leapt by then.
-   */
-  follow(keyspace: Keyspace, isLeading: boolean): void {
-    const afterToken = this.#afterToken;
-    if (afterToken !== undefined && this.hasBegun(keyspace, afterToken)) this.callFor(undefined);
-    if (!isLeading) return;
+  /** Called once the applied state has the effects of a later entry, and thus the record. */
+  endCall(): void {
+    this.#afterToken = undefined;
+  }
+
+  entryApplies({ kind, payload }: Entry, keyspace: Keyspace): void {
+    if (kind === 'effects') this.endCall();
+    else if (kind === 'noop' && payload.length > 0) this.callFor(keyspace);
+  }
+
+  /** Called on a leader every tick, and before its first command, but after its tokens' leap. */
+  follow(keyspace: Keyspace): void {
     const isMissing = (findRecord(keyspace)?.token ?? 0) <= (this.#afterToken ?? -1);
     if (isMissing) begin(keyspace);
     this.#mayRun = findRecord(keyspace)?.value === recoveryStates.running;

@@ -25,7 +25,7 @@ function recover(...restored: readonly Args[]) {
   for (const args of restored) expect(`${ask(args)}`).not.toMatch(/^[A-Z]{3,} /);
   const begin = () => {
     const partition = cluster.node(2).partition(1);
-    partition.callForRecovery(partition.keyspace.lastToken);
+    partition.policies.recovery.callFor(partition.keyspace);
     cluster.run(50);
   };
   begin();

@@ -255,6 +255,8 @@ type ScenarioInvariant =
   | 'a recovery period refuses with TRYAGAIN'
   | 'a copied minority begins no recovery period'
   | 'a copy is accepted'
+  | 'copies wait for an original'
+  | 'no copy elects a node of 0.11.0'
   | 'a lock with SESSION lasts as long as the server has promised'
   | "a release ends its owner's wait"
   | 'a release that frees a lease ends no wait'

@@ -9,8 +9,7 @@ import { QuietCluster } from './quiet-cluster.ts';
  * lock just before that, so no request may be granted until its own time to live has passed.
  * Meanwhile, leaders crash, all nodes lose power, and clients flush.
  *
- * A copy only bears the mark of one, because the checkers of Raft allow no loss of a majority's
- * entries. The careless operator (`test/operator`) loses real leases.
+ * A copy here only bears the mark of one, so all checkers apply. Those of `copies.ts` lose leases.
  */
 
 const starts = ['start over', 'all copies', 'most copies', 'few copies'] as const;

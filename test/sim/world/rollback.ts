@@ -55,7 +55,7 @@ interface Rollback {
  * nothing else, serves no clients, and counts as having lost its disk for the other checkers.
  */
 export class RollbackChecker {
-  /** Set if a restored cluster has replaced the node's, and must refuse it. */
+  /** Set if another history may replace the node's, as after a restore, and then refuse it. */
   hasSuccessor = false;
   readonly #node: SimNode;
   #rollback: Rollback | undefined;
@@ -134,7 +134,7 @@ export class RollbackChecker {
 }
 
 /** Returns a function that writes the current files and rows to the node's emptied disk. */
-function copyOf({ disk, state }: SimNode): () => void {
+export function copyOf({ disk, state }: SimNode): () => void {
   const rows = [...state.rows];
   const files = [...filesIn(disk, '/')];
   return () => {

@@ -1,4 +1,5 @@
 import { FencepostError } from '../../../src/base/errors.ts';
+import { protocolVersions } from '../../../src/base/versions.ts';
 import type { Partition } from '../../../src/partition/partition.ts';
 import { readIdentity } from '../../../src/store/identity.ts';
 import { type Append, segmentFileName } from '../../../src/store/log-format.ts';
@@ -78,6 +79,8 @@ export class SimNode {
   transport: SimTransport | undefined;
   /** Set by a scenario in which the node may start with old data. */
   folder: SimFolder | undefined;
+  /** Set by a scenario in which the node announces the protocol of an earlier release. */
+  protocolVersion: number | undefined;
 
   constructor(options: SimNodeOptions) {
     const { nodeId, seed, profile, scheduler } = options;
@@ -119,7 +122,12 @@ export class SimNode {
     this.#options.observer.mayResume();
     provideTransport(nodeId, (events) => {
       network.join(nodeId);
-      const transport: SimTransport = new SimTransport(this.rollback.filter(events), {
+      const current = this.protocolVersion ?? protocolVersions.current;
+      const hello = () => ({
+        ...events.hello(),
+        protocolVersions: { ...protocolVersions, current },
+      });
+      const transport: SimTransport = new SimTransport(this.rollback.filter({ ...events, hello }), {
         nodeId,
         network,
         clock: this.clock,

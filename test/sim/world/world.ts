@@ -104,7 +104,7 @@ export class World {
   readonly roster: Roster;
   readonly health: HealthWatch;
   readonly operator: Operator;
-  readonly groups: readonly GroupChecker[];
+  groups: readonly GroupChecker[];
   readonly nemesis: Nemesis;
   readonly sickParts: SickParts | undefined;
   readonly applications: Applications | undefined;
@@ -253,6 +253,12 @@ export class World {
   /** Returns a request whose client still waits for the reply. */
   findOpenRequest(): readonly string[] | undefined {
     return this.#sockets.map((socket) => socket.findOpenRequest()).find(Boolean);
+  }
+
+  /** Turns the checkers of the logs off, because a majority is about to lose committed entries. */
+  allowFork(): void {
+    this.groups = [];
+    for (const { rollback } of this.nodes) rollback.hasSuccessor = true;
   }
 
   /** Stops the clients from sending new requests. */
