@@ -82,17 +82,31 @@ function describeHolder(holder: LockInfo | null | undefined): string {
  * - `expired`: it ended before it could be extended, because this process was suspended or blocked,
  *   or because `maxHoldMs` was reached.
  * - `forced`: another client released the lock, for example an operator with `KFORCE`.
+ * - `recovered`: the server was restored from a backup, which has given the lease a new token.
  * - `unconfirmed`: no node confirmed an extension in time. The server may still keep the lock.
  * - `closed`: this client was closed, stepped down in an election, or failed to hand the lock over.
  */
-export type LossReason = 'expired' | 'forced' | 'unconfirmed' | 'closed';
+export type LossReason = 'expired' | 'forced' | 'recovered' | 'unconfirmed' | 'closed';
 
 const lossTexts: Readonly<Record<LossReason, string>> = {
   expired: 'the lease has expired',
   forced: 'it was released by another client',
+  recovered: 'the server has recovered from a backup, which has given the lock a new token',
   unconfirmed: 'the server did not confirm an extension in time',
   closed: 'this client gave it up',
 };
+
+/** The cause of a loss if the lock has the same owner, but another token, for an unknown reason. */
+export class TokenChangedError extends Error {
+  override readonly name = 'TokenChangedError';
+
+  constructor() {
+    super(
+      'it has a new token, because the server has recovered from a backup, or because its owner ' +
+        'has acquired it again',
+    );
+  }
+}
 
 /** The client no longer holds the lock, or can't be sure that it does. */
 export class LockLostError extends Error {
@@ -102,7 +116,8 @@ export class LockLostError extends Error {
 
   constructor(lockName: string, reason: LossReason, cause?: unknown) {
     const reply = cause instanceof ReplyError ? ` (last reply: ${cause.message})` : '';
-    const message = `lock ${quoted(lockName)} was lost: ${lossTexts[reason]}${reply}`;
+    const text = cause instanceof TokenChangedError ? cause.message : lossTexts[reason];
+    const message = `lock ${quoted(lockName)} was lost: ${text}${reply}`;
     super(message, cause === undefined ? undefined : { cause });
     this.lockName = lockName;
     this.reason = reason;

@@ -37,6 +37,16 @@ export interface Confirmation {
   readonly node?: Node;
 }
 
+/** The reply to an extension of a lease that no longer exists. */
+export interface Loss {
+  /**
+   * - `gone`: the owner doesn't hold the lock.
+   * - `restored`: it holds the lock with another token, and can't have acquired it again.
+   * - `new-token`: it holds the lock with another token, from a restore or a second grant.
+   */
+  readonly kind: 'gone' | 'restored' | 'new-token';
+}
+
 /**
  * The holder trusts a lease only for this fraction of its time to live, to allow for clock drift.
  */
@@ -105,13 +115,8 @@ export class Lease implements Leftover {
     if (this.trace.runCount > 0) this.release().catch(() => undefined);
   }
 
-  /**
-   * Extends the lease.
-   *
-   * @returns undefined if it is no longer held
-   */
-  async extend({ token }: Confirmation, limitMs: number): Promise<Confirmation | undefined> {
-    const { names, owner, ttlMs, holdMsMin } = this.options;
+  async extend({ token }: Confirmation, limitMs: number): Promise<Confirmation | Loss> {
+    const { names, owner, isOwnerChosen, ttlMs, holdMsMin } = this.options;
     const options = {
       limitMs,
       patienceMs: Math.min(ttlMs / 6, 1_000),
@@ -126,9 +131,10 @@ export class Lease implements Leftover {
         this.#nodes.request(['KEXTEND', key, owner, leaseMs], { key, ...options }),
       ),
     );
-    if (answers.some(({ reply }) => typeof reply !== 'number')) return undefined;
-    // With another token, the lease was lost, and the same owner has acquired the lock again.
-    if (Math.max(...answers.map(({ reply }) => Number(reply))) !== token) return undefined;
+    if (answers.some(({ reply }) => typeof reply !== 'number')) return { kind: 'gone' };
+    if (Math.max(...answers.map(({ reply }) => Number(reply))) !== token) {
+      return { kind: isOwnerChosen || this.#mayBeGrantedAgain ? 'new-token' : 'restored' };
+    }
     this.#renewedMs = Math.min(...answers.map(({ sentAtMs }) => sentAtMs));
     return { kind: 'grant', token, sentAtMs: this.#renewedMs };
   }

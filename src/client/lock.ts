@@ -1,6 +1,6 @@
 import { type LockEvent, type LockEventKind, publish } from './diagnostics.ts';
-import { LockLostError, type LossReason, ReplyError } from './errors.ts';
-import type { Confirmation, Lease } from './lease.ts';
+import { LockLostError, type LossReason, ReplyError, TokenChangedError } from './errors.ts';
+import type { Confirmation, Lease, Loss } from './lease.ts';
 import { readOptions, readPositive } from './options/option-values.ts';
 import { isTemporary } from './routing/failures.ts';
 import { runtime, type Timer } from './runtime.ts';
@@ -44,6 +44,8 @@ export class Lock implements AsyncDisposable {
   /** Set while the lock belongs to the leader of an election. */
   #onTermEnd: ((end: TermEnd) => void) | undefined;
   #isLost = false;
+  /** Set if the owner still holds the lock, but with a lease that isn't this one. */
+  #hasNewToken = false;
   #grant: Confirmation;
   /** Why the extensions since the last grant have failed. */
   #failure: unknown;
@@ -190,7 +192,7 @@ export class Lock implements AsyncDisposable {
     this.#stop();
     if (!this.signal.aborted) this.#publish('release', {});
     const wasHeld = await this.#lease.release();
-    return wasHeld ?? isTrusted;
+    return !this.#hasNewToken && (wasHeld ?? isTrusted);
   }
 
   /** If the handover fails, the caller may do the work itself, so the lock counts as lost then. */
@@ -257,7 +259,7 @@ export class Lock implements AsyncDisposable {
     try {
       const grant = await this.#lease.extend(this.#grant, limitMs);
       if (this.#isOver) return;
-      if (grant === undefined) return this.lose(this.#leaseMs > 0 ? 'forced' : 'expired');
+      if (grant.kind !== 'grant') return this.#loseLease(grant);
       this.#grant = grant;
       this.#failure = undefined;
       this.#publish('extend', { durationMs: runtime.nowMs() - startMs });
@@ -269,6 +271,13 @@ export class Lock implements AsyncDisposable {
       // The server may accept the next attempt, even after an error such as OOM.
       this.#extendAfter(Math.min(randomPauseMs(), this.#leaseMs));
     }
+  }
+
+  #loseLease({ kind }: Loss): void {
+    this.#hasNewToken = kind !== 'gone';
+    if (this.#leaseMs === 0) this.lose('expired');
+    else if (kind === 'restored') this.lose('recovered');
+    else this.lose('forced', kind === 'new-token' ? new TokenChangedError() : undefined);
   }
 
   #publish(kind: LockEventKind, event: Partial<LockEvent>): void {
