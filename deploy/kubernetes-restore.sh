@@ -7,7 +7,7 @@ usage() {
 usage: sh $0 [-y] [-w SECONDS] [-n NAMESPACE] [-c CLAIM] STATEFULSET FILE
   -y  answer yes to every question; also --yes
   -w  wait this long for the old leases, and then grant all locks at once. Without -w, the
-      restored cluster refuses each new lock until its time to live has passed.
+      restored cluster refuses each new lock for a minute, or for its time to live if longer.
   -n  the namespace, if it isn't the current one
   -c  read FILE from this volume claim, instead of from this machine. If the claim has a
       node's data, such as a snapshot of its volume, give . as FILE.

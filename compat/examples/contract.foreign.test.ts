@@ -349,6 +349,7 @@ describe.each(forms)('the errors in $title', (form) => {
     }
     expect(await node.connections()).toEqual(before);
     await node.free('app:job');
+    expect(await node.ask('FENCEPOST', 'END-RECOVERY')).toBe(1);
     expect(await waiter.token).toBeGreaterThan(0);
     expect(await waiter.end('finish')).toBe('ok');
   });

@@ -1,4 +1,5 @@
 import { formatDuration } from './duration-text.ts';
+import { limits } from './limits.ts';
 
 /* The words in which replies, the log and the command line describe a recovery period. */
 
@@ -7,14 +8,19 @@ export const endRecoveryAdvice =
 
 /** Is printed by the commands after which a period begins. */
 export const recoveryNotice =
-  'The server will refuse each new lock until its time to live has passed since the start, ' +
-  `because a worker may still hold it; ${endRecoveryAdvice}.`;
+  'The server will refuse new locks and most other writes for a minute, and each new lock until ' +
+  'its time to live has passed since the start, because a worker may still hold it; ' +
+  `${endRecoveryAdvice}.`;
 
 export function recoveryWarning(elapsedMs: number): string {
+  const inFirstMinute =
+    elapsedMs < limits.recoveryMinuteMs
+      ? 'new locks and most other writes for a minute, and then '
+      : '';
   return (
-    'the data may be older than some leases, so the server refuses a new lock whose time to live ' +
-    `is longer than the time since the recovery, now ${formatDuration(elapsedMs)}; ` +
-    endRecoveryAdvice
+    `the data may be older than some leases, so the server refuses ${inFirstMinute}a new lock ` +
+    'whose time to live is longer than the time since the recovery, ' +
+    `now ${formatDuration(elapsedMs)}; ${endRecoveryAdvice}`
   );
 }
 

@@ -6,7 +6,7 @@ import { FencepostClient } from '../../src/index.ts';
 import { runFencepost } from '../harness/run-command.ts';
 import { type ServerProcess, startServer } from '../harness/server-process.ts';
 
-/* A server that starts from a copy of its folder refuses each lock for its time to live. */
+/* A server that starts from a copy of its folder refuses new locks. The last test ends that. */
 
 const refusal = 'TRYAGAIN the server has recovered';
 
@@ -29,16 +29,6 @@ afterAll(async () => {
   await rm(folder, { recursive: true });
 });
 
-test('a waiter gets the lock, and a standby leads, when their time has come', async () => {
-  const ttlMs = 6_000;
-  const stop = new AbortController();
-  const onElected = () => stop.abort();
-  const election = client.elect('leader', { ttlMs, onElected, signal: stop.signal });
-  const done = client.using('job', { ttlMs, waitMs: 60_000 }, () => 'done');
-  await expect(client.call('KLOCK', 'other', 'me', ttlMs)).rejects.toThrow(refusal);
-  expect(await Promise.all([done, election])).toEqual(['done', undefined]);
-});
-
 test.for([1, 1_500])('a wait of %i ms that ends earlier gets the refusal', async (waitMs) => {
   const options = { ttlMs: 600_000, waitMs };
   await Promise.all([
@@ -55,4 +45,15 @@ test.for([
   const options = ['--port', String(server.port), '--ttl', '10m', '--wait', '1s'];
   const { code, stderr } = await runFencepost([command, ...options, ...args]);
   expect([code, stderr]).toEqual([1, expect.stringContaining(refusal)]);
+});
+
+test('a waiter gets the lock, and a standby leads, when the period ends', async () => {
+  const ttlMs = 6_000;
+  const stop = new AbortController();
+  const onElected = () => stop.abort();
+  const election = client.elect('leader', { ttlMs, onElected, signal: stop.signal });
+  const done = client.using('job', { ttlMs, waitMs: 60_000 }, () => 'done');
+  await expect(client.acquire('other', { ttlMs: 300, waitMs: 1_000 })).rejects.toThrow(refusal);
+  expect(await client.call('FENCEPOST', 'END-RECOVERY')).toBe(1);
+  expect(await Promise.all([done, election])).toEqual(['done', undefined]);
 });

@@ -31,7 +31,7 @@ const sample = sampleOf(fencepostVersion);
 const dayMs = 86_400_000;
 
 if (process.env.DATA_FOLDER_WRITE === '1' && !fs.existsSync(sample)) {
-  test('writes the sample', { timeout: 120_000 }, writeSample);
+  test('writes the sample', { timeout: 180_000 }, writeSample);
 }
 
 test.for(versions)('this build reads the predecessors and the taken key of %s', async (version) => {
@@ -179,7 +179,8 @@ async function writeStartedOver(dataFolder: string): Promise<void> {
   );
   await call('KWRITE', 'kept', 'value');
   await run('backup', `${dataFolder}.backup`, `--port=${server.port}`);
-  await call('KLOCK', 'released', 'owner', '2000', 'WAIT', '10000');
+  // The sample keeps its period, so this waits for the first minute.
+  await call('KLOCK', 'released', 'owner', '2000', 'WAIT', '70000');
   expect(await call('KUNLOCK', 'released', 'owner')).toBe('1');
   await server.stop();
 }

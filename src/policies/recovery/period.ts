@@ -8,11 +8,14 @@ import type { Entry } from '../../raft/types.ts';
 import { type ErrorReply, ownError, type Reply } from '../../resp/reply.ts';
 import type { PolicyContext } from '../context.ts';
 import { longestAcquisitionMs } from './acquisitions.ts';
+import { passesFirstMinute } from './first-minute.ts';
+import { runOf } from './request-run.ts';
 
 /*
  * Data that was restored, repaired, copied or started over may lack leases. Each of those began
  * before the recovery, and the clients of one lock ask for the same time to live. So a new lease is
- * safe once the time to live that its request asks for has passed since the recovery.
+ * safe once the time to live that its request asks for has passed since the recovery. Many locks
+ * show no time to live, or don't look like locks, so the first minute refuses almost every write.
  *
  * `restore` writes the period's record into the new data. In all other cases, a leader that needed
  * a copy's vote marks its no-op (`cluster/copies.ts`). That leader, or the next one, then writes
@@ -59,16 +62,19 @@ export class RecoveryPeriod {
     return this.#mayRun ? findRecoveryMs(findRecord(keyspace), keyspace.nowMs) : undefined;
   }
 
-  /** Returns an error if the request that has just run has acquired a lease too early. */
+  /** Returns an error if the request that has just run may have acquired a lease too early. */
   judge(context: PolicyContext, work: Work, firstEffect: number): ErrorReply | undefined {
     const { keyspace } = context;
     const beginMs = this.findBeginMs(keyspace);
     if (beginMs === undefined || keyspace.effectCount === firstEffect) return undefined;
     if (!('caller' in work) || work.caller.name === importClientName) return undefined;
     const elapsedMs = keyspace.nowMs - beginMs;
-    const ttlMs = longestAcquisitionMs(context, work, { firstEffect, allowedMs: elapsedMs });
-    if (ttlMs <= elapsedMs) return undefined;
-    const dueMs = beginMs + Math.min(ttlMs, limits.recoveryPeriodMsMax);
+    const run = runOf(context, work, firstEffect);
+    const ttlMs = longestAcquisitionMs(context, run, elapsedMs);
+    const isTooSoon = elapsedMs < limits.recoveryMinuteMs && !passesFirstMinute(context, run);
+    const safeMs = Math.max(ttlMs, isTooSoon ? limits.recoveryMinuteMs : 0);
+    if (safeMs <= elapsedMs) return undefined;
+    const dueMs = beginMs + Math.min(safeMs, limits.recoveryPeriodMsMax);
     this.#lastRefusal = { reply: recoveryRefusal(dueMs - keyspace.nowMs), dueMs };
     return this.#lastRefusal.reply;
   }

@@ -1,60 +1,26 @@
-import { describe, expect, onTestFinished, test } from 'vitest';
+import { afterEach, beforeEach, describe, expect, onTestFinished, test } from 'vitest';
 import { limits } from '../../../src/base/limits.ts';
-import { type Answer, plainReply } from '../../harness/small-client.ts';
-import { SmallCluster } from '../../harness/small-cluster.ts';
+import { plainReply } from '../../harness/small-client.ts';
 import { stateOf, talk } from '../../routing/wire.ts';
+import {
+  type Args,
+  enter,
+  extend,
+  leave,
+  permit,
+  REFUSED,
+  recover,
+  redlock,
+  renewPermit,
+  script,
+  spring,
+  steal,
+} from './recovering-cluster.ts';
 
-type Args = readonly string[] | string;
-
-const REFUSED = expect.stringMatching(/^TRYAGAIN .* "fencepost cluster end-recovery"$/);
-const words = (args: Args) => (typeof args === 'string' ? args.split(' ') : args);
-const script = (text: string, ...values: string[]) => ['EVAL', text, '1', 'k', ...values];
-
-/** Node 2 leads. The period begins after the commands in `restored`, and node 1 forwards. */
-function recover(...restored: readonly Args[]) {
-  const cluster = new SmallCluster().lead(2);
-  const send = (args: Args): Answer => {
-    const answer = cluster
-      .node(1)
-      .open()
-      .run(...words(args));
-    cluster.settle();
-    return answer;
-  };
-  const ask = (args: Args) => plainReply(send(args));
-  for (const args of restored) expect(`${ask(args)}`).not.toMatch(/^[A-Z]{3,} /);
-  const begin = () => {
-    const partition = cluster.node(2).partition(1);
-    partition.policies.recovery.callFor(partition.keyspace);
-    cluster.run(50);
-  };
-  begin();
-  return { cluster, send, ask, begin };
-}
-
-const redlock = `if redis.call('exists', KEYS[1]) == 1 then return 0 end
-  redis.call('set', KEYS[1], ARGV[1], 'PX', ARGV[2]) return 1`;
-const spring = `local owner = redis.call('get', KEYS[1])
-  if owner == ARGV[1] then return redis.call('pexpire', KEYS[1], ARGV[2]) end
-  if owner then return 0 end redis.call('set', KEYS[1], ARGV[1], 'PX', ARGV[2]) return 1`;
-const extend = `if redis.call('get', KEYS[1]) ~= ARGV[1] then return 0 end
-  return redis.call('pexpire', KEYS[1], ARGV[2])`;
-const enter = `if redis.call('exists', KEYS[1]) == 1
-  and redis.call('hexists', KEYS[1], ARGV[1]) == 0 then return 0 end
-  redis.call('hincrby', KEYS[1], ARGV[1], 1) return redis.call('pexpire', KEYS[1], ARGV[2])`;
-const leave = `local latch = 'redisson_unlock_latch:{k}:1'
-  if redis.call('get', latch) or redis.call('hexists', KEYS[1], ARGV[1]) == 0 then return nil end
-  if redis.call('hincrby', KEYS[1], ARGV[1], -1) > 0 then redis.call('pexpire', KEYS[1], ARGV[2])
-  else redis.call('del', KEYS[1]) end
-  redis.call('set', latch, 1, 'px', ARGV[2]) return 1`;
-const permit = `if redis.call('zcard', KEYS[1]) >= 3 then return 0 end
-  redis.call('zadd', KEYS[1], 1, ARGV[1])
-  if redis.call('pttl', KEYS[1]) < tonumber(ARGV[2]) then
-  redis.call('pexpire', KEYS[1], ARGV[2]) end return 1`;
-const renewPermit = `if not redis.call('zscore', KEYS[1], ARGV[1]) then return 0 end
-  redis.call('zadd', KEYS[1], 2, ARGV[1]) return redis.call('pexpire', KEYS[1], ARGV[2])`;
-const steal = `if tonumber(redis.call('get', KEYS[1]) or 0) > 5 then return 0 end
-  redis.call('set', KEYS[1], ARGV[1], 'PX', ARGV[2]) return 1`;
+// These tests concern the time after the first minute, which `first-minute.test.ts` covers.
+const { recoveryMinuteMs } = limits;
+beforeEach(() => void Object.assign(limits, { recoveryMinuteMs: 0 }));
+afterEach(() => void Object.assign(limits, { recoveryMinuteMs }));
 
 describe('an acquisition of 3 s is refused for 3 s, and leaves nothing behind', () => {
   test.each<[string, Args, ...Args[]]>([
@@ -75,7 +41,6 @@ describe('an acquisition of 3 s is refused for 3 s, and leaves nothing behind', 
     ['joining a sorted set', script(permit, 'b', '3000'), script(permit, 'a', '60000')],
     ['repeating KLOCK', 'KLOCK k a 3000', 'KLOCK k a 60000'],
     ['re-entering a hash', script(enter, 'a', '3000'), script(enter, 'a', '60000')],
-    ['re-entering a string', script(spring, 'a', '3000'), script(spring, 'a', '60000')],
     ['taking over a stale lock', script(steal, '9', '3000'), 'SET k 1 NX PX 60000'],
   ])('%s', (_, args, ...restored) => {
     const { cluster, ask } = recover(...restored);
@@ -140,6 +105,7 @@ describe('in a recovery period', () => {
     ['an extension with SET', 'SET k a PX 90000 IFEQ a', 'OK', held],
     ["ShedLock's extension", 'SET k later XX PX 90000', 'OK', held],
     ['an extension by a script', script(extend, 'a', '90000'), 1, held],
+    ['an extension that would also take a free lock', script(spring, 'a', '90000'), 1, held],
     ['the renewal of a permit', script(renewPermit, 'a', '90000'), 1, script(permit, 'a', '60000')],
     ['KUNLOCK', 'KUNLOCK k a', 1, 'KLOCK k b 60000 SHARED', 'KLOCK k a 60000 SHARED'],
     ["Redisson's inner unlock", script(leave, 'a', '60000'), 1, entered, entered],

@@ -54,6 +54,7 @@ test.each([
   expect(await group.ask(3, 'KEXTEND', 'held', 'worker', '1000')).toBe(token);
   expect(await group.ask(3, 'KFENCE', 'held', `${token - 1}`)).toBe(0);
   expect(await group.ask(3, 'KFENCE', 'held', `${token}`)).toBe(1);
+  expect(await group.ask(2, 'FENCEPOST', 'END-RECOVERY')).toBe(repairs ? 1 : 0);
   const next = await group.ask(2, 'KLOCK', 'held', 'other', '1000', 'WAIT', '10000');
   expect(next).toBeGreaterThan(token);
   expect(await group.ask(2, 'HGET', 'settings', 'rate')).toBe('5');

@@ -60,7 +60,9 @@ describe('a single server', () => {
     const first = await serve(folder);
     // The two keys are in different partitions.
     expect([await lock(first, 'a'), await lock(first, 'b')]).toEqual(['refused', 'refused']);
-    expect(await lock(first, 'short', '300', 'WAIT', '20000')).toBe('granted');
+    expect(await lock(first, 'short', '1')).toBe('refused');
+    const extension = ['KEXTEND', 'restored', 'restored-owner', '600000'];
+    expect(await askOnce(first, extension, 30_000)).toEqual(expect.any(Number));
     expect(first.output).toContain(command);
     await first.end('SIGKILL');
 
@@ -73,6 +75,20 @@ describe('a single server', () => {
     expect([await lock(second, 'a'), await lock(second, 'b')]).toEqual(['granted', 'granted']);
     await second.end('SIGKILL');
     expect(await lock(await serve(folder), 'c')).toBe('granted');
+  });
+
+  test('grants a short lock after the first minute', {
+    tags: 'nightly',
+    timeout: 180_000,
+  }, async () => {
+    const folder = temporaryFolder();
+    copy(folder);
+    const startMs = performance.now();
+    const server = await serve(folder);
+    const request = ['KLOCK', 'short', 'owner', '300', 'WAIT', '120000'];
+    expect(await askOnce(server, request, 150_000)).toEqual(expect.any(Number));
+    expect(performance.now() - startMs).toBeGreaterThan(59_000);
+    expect(await lock(server, 'long')).toBe('refused');
   });
 
   test('begins no period after an explicit --wait, or for --tokens-above', async () => {
