@@ -120,7 +120,7 @@ function endText({ end, ending, startMs, endMs }) {
   const client = forcedByName || forcedByAddress || actorName || actorAddress;
   const actor = end === 'removed' ? 'another connection' : client && shortText(client);
   const by = actor && end !== 'released' && end !== 'expired' ? ` by ${actor}` : '';
-  return html`<b>${end === 'unknown' ? 'ended' : end}</b>${by} after ${length}`;
+  return html`<b>${end}</b>${by} after ${length}`;
 }
 
 /** What the words for an end mean. */

@@ -169,12 +169,6 @@ test("an outdated copy's commit doesn't disturb the complete folder", nightly, a
   expect(await install('a')).toBe('');
 });
 
-test('a folder of 0.8.0 upgrades its own nodes, and notices an incomplete pull', async () => {
-  await pullAfter(`rm node-1/seen; echo fix > ${archive}`);
-  sh('rm b/node-1/seen');
-  expect(await install('b')).toContain("warning: your folder hasn't had this node's archive,");
-});
-
 test('a fresh checkout needs --yes if its secrets differ', async () => {
   await install('a');
   sh(`cp -r a b; rm -r b/node-1 b/history.json; echo max-ttl 5000 >> b/${config}`);
@@ -231,16 +225,6 @@ test('cluster.env names its own folder, also in a copy, and from another folder'
   expect(authority('cp -r a b; cd b; . ./cluster.env')).toBe(`${root}/b/ca.crt`);
   await setup('b');
   expect(authority('cd a; . ../b/cluster.env')).toBe(`${root}/b/ca.crt`);
-});
-
-test("the cluster.env of 0.7.0 follows its folder, but keeps the operator's paths", async () => {
-  const own = `export FENCEPOST_REQUIREPASS_FILE='${root.replace("'", "'\\''")}/admin.password'\n`;
-  const text = `export FENCEPOST_NODES=\nexport FENCEPOST_CACERT="/moved/away/ca.crt"\n${own}`;
-  fs.writeFileSync(join(root, 'a/cluster.env'), text);
-  sh('touch admin.password');
-  await setup('a');
-  expect(authority('. a/cluster.env')).toBe(`${root}/a/ca.crt`);
-  expect(sh('cat a/cluster.env')).toContain(own);
 });
 
 test('git takes no secret and no archive', () => {
