@@ -3,7 +3,7 @@ import { existsSync, readFileSync } from 'node:fs';
 import type { Logger } from 'pino';
 import type { ByteString } from '../base/byte-string.ts';
 import { messageOf } from '../base/errors.ts';
-import { loginsOf, missingVersion, type StartChange } from '../commands/users/start-changes.ts';
+import { loginsOf, type StartChange } from '../commands/users/start-changes.ts';
 import { FIRST_USER, sortedRulesOf, type User } from '../commands/users/user.ts';
 import type { UserMap, Users } from '../commands/users/users.ts';
 import { defaultUserName } from '../keyspace/lease.ts';
@@ -12,8 +12,11 @@ import { replaceFile } from '../store/replace-file.ts';
 interface Line {
   /** A hash of the parsed rules, so that a file that was merely saved again has no changes. */
   readonly rules: string;
+  /**
+   * Only 0.11.0 reads the user's logins and its version. Without them, it would ignore the next
+   * edit of the line after a downgrade.
+   */
   readonly logins: readonly string[];
-  /** That of the stored user, if it matched the line. */
   readonly version?: number;
 }
 
@@ -27,11 +30,13 @@ interface Memory {
   readonly defaultVersion: number;
 }
 
-const NO_LINE: Line = { rules: '', logins: [], version: missingVersion };
+/** The rules of a user that has no line. */
+const noRules = '';
 
 /**
  * Remembers the `requirepass` of the last start, and each user's last line in the ACL file that
- * matched the cluster. Only that distinguishes an edited file from an outdated one.
+ * this node has submitted, or has seen match the cluster. Only that distinguishes an edited file
+ * from an outdated one.
  */
 export class UsersMemory {
   readonly #path: string;
@@ -71,7 +76,8 @@ export class UsersMemory {
   }
 
   /**
-   * Remembers the lines that match the stored users. A failure doesn't stop the node.
+   * Remembers the submitted lines, and those that match the stored users. A failure doesn't stop
+   * the node.
    *
    * @param submitted the changes of this start, once the leader has decided on them
    */
@@ -104,16 +110,19 @@ export class UsersMemory {
 
   #changedLines(lines: ReadonlyMap<ByteString, Line>, file: UserMap): readonly StartChange[] {
     return namesIn(lines, file).flatMap((name) => {
-      const { rules, logins, version } = lines.get(name) ?? NO_LINE;
       const user = userIn(file, name);
-      return rules === this.#rulesOf(user) ? [] : { name, version, oldLogins: logins, user };
+      const isChanged = this.#rulesOf(user) !== (lines.get(name)?.rules ?? noRules);
+      const { version } = this.#users.findStored(name);
+      return isChanged ? { name, version, oldLogins: [], user } : [];
     });
   }
 
   /** Only a `default` with its own passwords needs this. Otherwise, the setting itself applies. */
   #changedPassword(memory: Memory, file: UserMap | undefined): readonly StartChange[] {
     const { requiredHash, rejectsRequired } = this.#users;
-    const { user } = this.#users.findStored(defaultUserName);
+    const { user, version } = this.#users.findStored(defaultUserName);
+    // If `default` has changed while this node was down, the setting may be outdated.
+    if (version !== memory.defaultVersion) return [];
     if (!user || !rejectsRequired || this.#seal(requiredHash) === memory.required) return [];
     // The file's passwords override the setting, unless ACL SAVE has copied one from there.
     const ofFile = file?.get(defaultUserName)?.passwords ?? [];
@@ -121,40 +130,31 @@ export class UsersMemory {
       ofFile.length > 0 && !user.passwords.some((hash) => this.#seal(hash) === memory.required);
     if (isOverridden) return [];
     const changed = { ...user, passwords: [requiredHash] };
-    return [
-      { name: defaultUserName, version: memory.defaultVersion, oldLogins: [], user: changed },
-    ];
+    return [{ name: defaultUserName, version, oldLogins: [], user: changed }];
   }
 
   #linesOf(file: UserMap, submitted: readonly StartChange[]): ReadonlyMap<ByteString, Line> {
     const users = this.#users;
     const known = users.areStored ? this.#memory?.lines : undefined;
     const lines = new Map(known);
-    const lineOf = (name: ByteString, user: User | undefined): Line => ({
-      rules: this.#rulesOf(user),
-      logins: loginsOf(name, user, users.sha256Hex),
-    });
-    // If only a line's passwords were applied, the next change has to replace those.
-    for (const { name } of submitted) {
-      const line = lineOf(name, userIn(file, name));
-      const stored = lineOf(name, users.findStored(name).user);
-      if (line.logins.every((id) => stored.logins.includes(id))) lines.set(name, line);
-    }
+    const submittedNames = new Set(submitted.map(({ name }) => name));
     for (const name of namesIn(lines, file)) {
       const user = userIn(file, name);
+      const rules = this.#rulesOf(user);
       const { user: stored, version } = users.findStored(name);
-      const line = lineOf(name, user);
-      if (line.rules !== this.#rulesOf(stored)) {
+      if (submittedNames.has(name) || rules === this.#rulesOf(stored)) {
+        if (user === undefined) lines.delete(name);
+        else lines.set(name, { rules, logins: loginsOf(name, stored, users.sha256Hex), version });
+      } else if (known === undefined) {
         // A new node can't tell whether its file is outdated, so only later edits count.
-        if (known === undefined) lines.set(name, line);
-      } else if (user === undefined) lines.delete(name);
-      else lines.set(name, { ...line, version });
+        lines.set(name, { rules, logins: loginsOf(name, user, users.sha256Hex) });
+      }
     }
     return lines;
   }
 
   #rulesOf(user: User | undefined): string {
-    return user === undefined ? NO_LINE.rules : this.#users.sha256Hex(sortedRulesOf(user));
+    return user === undefined ? noRules : this.#users.sha256Hex(sortedRulesOf(user));
   }
 
   /** The data folder has no other trace of `requirepass`, so this hash is salted and slow. */

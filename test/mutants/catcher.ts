@@ -16,6 +16,7 @@ export function openCatcher(options: CatcherOptions): Promise<RunSeed> {
   if (options.catcher === 'recovery') return openRecovery();
   if (options.catcher === 'copies') return openCopies();
   if (options.catcher === 'pollers') return openPollers();
+  if (options.catcher === 'user-starts') return openUserStarts();
   if (options.catcher === 'departures') return openDepartures();
   if (options.catcher === 'story' && options.story) return openStory(options.story);
   if (options.catcher === 'comparison') return openComparison(options);
@@ -73,6 +74,11 @@ async function openDepartures(): Promise<RunSeed> {
 async function openPollers(): Promise<RunSeed> {
   const { runPollers } = await import('../sim/scenarios/pollers.ts');
   return catcherOf(runPollers);
+}
+
+async function openUserStarts(): Promise<RunSeed> {
+  const { runUserStarts } = await import('../server/user-starts.ts');
+  return catcherOf(runUserStarts);
 }
 
 async function openRecovery(): Promise<RunSeed> {

@@ -5,6 +5,10 @@ function mutant(name: string, breaks: string, edit: Edit): Mutant {
   return { name, breaks, edits: [edit], nodes: 3, profile };
 }
 
+function startMutant(name: string, breaks: string, edit: Edit): Mutant {
+  return { name, breaks, edits: [edit], catcher: 'user-starts' };
+}
+
 /** Nodes often restart or join, and accept clients before they know the users. */
 const profile: ProfileFields = {
   ...noClients,
@@ -44,5 +48,40 @@ export const loginMutants: readonly Mutant[] = [
     file: 'src/commands/users/users.ts',
     from: 'isUsed && !user.passwords.includes(passwordHash)',
     to: 'false',
+  }),
+  startMutant('start-old-version', 'a node that has missed a change can no longer edit its user', {
+    file: 'src/server/users-memory.ts',
+    from: 'return isChanged ?',
+    to: 'return isChanged && version === (lines.get(name)?.version ?? 0) ?',
+  }),
+  startMutant('start-unchanged-line', 'a start applies a line that has not changed', {
+    file: 'src/server/users-memory.ts',
+    from: 'return isChanged ?',
+    to: 'return true ?',
+  }),
+  startMutant('start-revives', 'a start brings back a removed password', {
+    file: 'src/commands/users/users.ts',
+    from: 'retiredIds.has(id)',
+    to: 'false',
+  }),
+  startMutant('start-forgets-line', 'every start submits a line that the leader has skipped', {
+    file: 'src/server/users-memory.ts',
+    from: 'submittedNames.has(name)',
+    to: 'false',
+  }),
+  startMutant('start-overtaken', "another change of the user cancels a start's line", {
+    file: 'src/server/users.ts',
+    from: 'this.#overtaken(changes)',
+    to: '[]',
+  }),
+  startMutant('start-remembers-early', 'a node remembers its lines before they are stored', {
+    file: 'src/server/users.ts',
+    from: 'const changes = this.anticipate();',
+    to: 'const changes = this.anticipate(); this.#options.memory?.update(this.#file, changes);',
+  }),
+  startMutant('start-done-early', 'a node without a leader remembers its new requirepass', {
+    file: 'src/server/users.ts',
+    from: 'if (this.#isDone)',
+    to: 'if (true)',
   }),
 ];

@@ -1,6 +1,7 @@
 import fs from 'node:fs';
 import { dirname, join } from 'node:path';
 import { describe, expect, onTestFinished, test } from 'vitest';
+import { limits } from '../../src/base/limits.ts';
 import { clientsLosingPassword } from '../../src/cli/setup/password-clients.ts';
 import type { Target } from '../../src/cli/setup/target.ts';
 import { Connection } from '../harness/connection.ts';
@@ -74,21 +75,31 @@ describe('a single server', () => {
     await single.restart(fileWith('a', 'user gone on >g\n'));
     expect(await working(single.port, 'app', 'a b')).toBe('b');
     expect(await working(single.port, 'gone', 'g')).toBe('');
-    expect(single.server.output).toContain('the ACL file differs from the stored users');
+    expect(single.server.output).toMatch(/the ACL file differs .* ACL LOAD .*app.*gone/);
+    const status = await asAdmin(single.port, 'FENCEPOST STATUS');
+    expect(String(status)).toMatch(/differs .* ACL LOAD /);
     await single.restart(fileWith('c'));
     expect(await working(single.port, 'app', 'a b c')).toBe('c');
   });
 
-  test('keeps a change of ACL SETUSER, and still replaces the password of the file', async () => {
+  test('keeps a change of ACL SETUSER until the line changes, which replaces it', async () => {
     const single = await openSingle(fileWith('a'));
     await asAdmin(single.port, 'ACL SETUSER app >spare +echo');
+    await single.restart();
+    expect(await ask(single.port, 'AUTH app spare', 'ECHO x')).toBe('x');
     await single.restart(fileWith('b'));
-    await single.restart(fileWith('c'));
-    expect(await working(single.port, 'app', 'a b c spare')).toBe('c spare');
-    expect(await ask(single.port, 'AUTH app c', 'ECHO x')).toBe('x');
-    await asAdmin(single.port, 'ACL SETUSER app resetpass >newer');
-    await single.restart(fileWith('d'));
-    expect(await working(single.port, 'app', 'c d newer')).toBe('newer');
+    expect(await working(single.port, 'app', 'a b spare')).toBe('b');
+    expect(String(await ask(single.port, 'AUTH app b', 'ECHO x'))).toContain('NOPERM');
+  });
+
+  test('lets ACL LOAD correct a line that is too long', async () => {
+    const single = await openSingle(fileWith('a'));
+    await asAdmin(single.port, 'ACL SETUSER admin on');
+    await single.restart(fileWith(`b ~${'k'.repeat(limits.userBytesMax)}`));
+    expect(single.server.output).toContain('correct the ACL file, and run ACL LOAD');
+    fs.writeFileSync(single.file, fileWith('c'));
+    expect(await asAdmin(single.port, 'ACL LOAD')).toBe('OK');
+    await expect.poll(() => working(single.port, 'app', 'a b c'), { timeout: 30_000 }).toBe('c');
   });
 
   test.each(['LOAD', 'SAVE'])('remembers the file of ACL %s at once', async (command) => {
@@ -125,16 +136,15 @@ describe('a single server', () => {
     }
   });
 
-  test('repeats no change after a crash between storing and remembering it', async () => {
+  test('brings back no password after a crash between storing and remembering it', async () => {
     const single = await openSingle(fileWith('a'));
     await asAdmin(single.port, 'ACL SETUSER admin on');
     const before = fs.readFileSync(single.memory);
-    await single.restart(fileWith('a').replace('+ping', '+ping +echo'));
-    expect(await ask(single.port, 'AUTH app a', 'ECHO x')).toBe('x');
-    await asAdmin(single.port, 'ACL SETUSER app reset on >a +ping');
+    await single.restart(fileWith('b'));
+    await asAdmin(single.port, 'ACL SETUSER app resetpass >c');
     fs.writeFileSync(single.memory, before);
     await single.restart();
-    expect(String(await ask(single.port, 'AUTH app a', 'ECHO x'))).toContain('NOPERM');
+    expect(await working(single.port, 'app', 'a b c')).toBe('c');
   });
 
   test('replaces the stored passwords of default only with a new requirepass', async () => {
@@ -236,6 +246,11 @@ describe('a cluster', { timeout: 180_000 }, () => {
     await start(3);
     await onAll('app', 'b leaked', 'b');
     for (const id of group.ids) await group.end(id, 'SIGKILL');
+    // Without a leader, only the node's unapplied log shows that the password was removed.
+    write('leaked', 1);
+    await start(1);
+    expect(await working(group.portOf(1), 'app', 'b leaked')).toBe('b');
+    await group.end(1, 'SIGKILL');
     write('c', 1);
     await start(1);
     expect(await working(group.portOf(1), 'app', 'b c')).toBe('c');

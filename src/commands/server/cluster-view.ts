@@ -264,7 +264,7 @@ export function findOverloadWarning(nodes: readonly ClusterNode[]): string | und
   return facts.length === 0 ? undefined : [...facts, overloadAdvice].join('; ');
 }
 
-/** Doesn't advise ACL LOAD, because an outdated file would bring back old passwords. */
+/** Names ACL LOAD only with its risk, because the file may be the outdated side. */
 export function findUsersWarning(nodes: readonly ClusterNode[]): string | undefined {
   const texts = {
     differs: "differs from the cluster's users",
@@ -275,6 +275,12 @@ export function findUsersWarning(nodes: readonly ClusterNode[]): string | undefi
     return ids.length === 0 ? [] : `the users file of ${nameNodes(ids)} ${text}`;
   });
   if (facts.length === 0) return undefined;
+  if (nodes.some(({ usersFile }) => usersFile === 'differs')) {
+    facts.push(
+      'update an outdated file, or run ACL LOAD on a node whose file is right, which also brings ' +
+        "back that file's removed passwords",
+    );
+  }
   return `${facts.join('; ')}; see docs/operate/users.md#change-the-users`;
 }
 

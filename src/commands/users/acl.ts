@@ -319,10 +319,7 @@ export function loadRequest(
   return ['ACL', 'LOAD', path, text, ...(condition === undefined ? [] : [condition])];
 }
 
-/**
- * Returns the request with the changes of a node's start. A leader of 0.10.0 doesn't know the
- * condition, but refuses the request, because JSON is no valid ACL file.
- */
+/** Returns the request with the changes of a node's start. */
 export function changesRequest(changes: readonly StartChange[]): readonly ByteString[] {
   return ['ACL', 'LOAD', '', JSON.stringify(changes), 'CHANGES'];
 }

@@ -15,9 +15,9 @@ type Sha256Hex = RuleContext['sha256Hex'];
 /** A user whose line in the ACL file, or whose `requirepass`, has changed. */
 export interface StartChange {
   readonly name: ByteString;
-  /** The version of the stored user that the change is meant for, if there is one. */
+  /** The version of the stored user that the change replaces. Only 0.11.0 may omit it. */
   readonly version: number | undefined;
-  /** The logins of the previous line. */
+  /** Always empty, so that a leader of 0.11.0 never merges. Its nodes list the previous logins. */
   readonly oldLogins: readonly ByteString[];
   /** Undefined if the line was removed. */
   readonly user: User | undefined;
@@ -27,29 +27,14 @@ export interface StartChange {
 export const missingVersion = 0;
 
 /**
- * Returns the user after the change, or undefined if it is deleted.
+ * Returns whether the leader considers a change. The version keeps a delayed or repeated request
+ * from undoing a later change.
  *
- * Suppose that an operator has changed the stored user with ACL SETUSER in the meantime. That
- * change stays, but a password that the file has replaced must still stop working.
+ * A node of 0.11.0 sends the version that it remembers, and never asks again with the current one.
+ * It relies on its old logins to replace a leaked password anyway, so its line replaces the user.
  */
-export function afterChange(
-  stored: { readonly user: User | undefined; readonly version: number },
-  change: StartChange,
-  sha256Hex: Sha256Hex,
-): User | undefined {
-  if (stored.version === change.version) return change.user;
-  if (stored.user === undefined) return undefined;
-  const isOld = (password: ByteString): boolean =>
-    change.oldLogins.includes(loginId(change.name, password, sha256Hex));
-  const wanted = change.user?.isOn ? passwordsOf(change.user) : [];
-  const present = passwordsOf(stored.user);
-  const kept = present.filter((each) => !isOld(each) || wanted.includes(each));
-  // If the cluster has dropped an old password itself, it may be ahead of the file.
-  const oldCount = present.filter(isOld).length;
-  const isBehind = oldCount > 0 && oldCount === change.oldLogins.length;
-  const passwords = [...new Set([...kept, ...(isBehind ? wanted : [])])];
-  const noPassword = passwords.includes(anyPassword);
-  return { ...stored.user, noPassword, passwords: noPassword ? [] : passwords };
+export function appliesTo(storedVersion: number, { version, oldLogins }: StartChange): boolean {
+  return version === storedVersion || oldLogins.length > 0;
 }
 
 /** Returns the IDs of a user's logins. A disabled user has none. */

@@ -8,7 +8,7 @@ import { defaultUserName, type Lease, NEVER } from '../../keyspace/lease.ts';
 import type { SessionPort } from '../context.ts';
 import { type Denial, Permissions, permissionsOf } from './permissions.ts';
 import {
-  afterChange,
+  appliesTo,
   loginsOf,
   missingVersion,
   retiredLoginDb,
@@ -111,7 +111,7 @@ export class Users {
    * password, so clients without one may only run a few commands.
    */
   isCurrent = true;
-  /** Returns the changes of users in the log of a node that isn't current, which already count. */
+  /** Returns the changed users and retired logins in the log of a node that isn't current. */
   unapplied: () => readonly Effect[] = () => [];
   readonly #accounts = new Map<ByteString, MutableAccount>();
   readonly #changed = new Set<Account>();
@@ -246,8 +246,8 @@ export class Users {
     this.#replica = committed;
     const stored = byName(committed.list(userDb));
     for (const effect of this.unapplied()) {
-      if (effect.kind === 'put') stored.set(effect.lease.key, effect.lease);
-      else if (effect.kind === 'delete') stored.delete(effect.key);
+      if (effect.kind === 'delete') stored.delete(effect.key);
+      else if (isPut(effect, userDb)) stored.set(effect.lease.key, effect.lease);
     }
     const isSame =
       stored.size === this.#stored.size &&
@@ -306,7 +306,11 @@ export class Users {
 
   /** Like `latestStored`, after the changes of a node's start. */
   latestWith(meta: Keyspace, changes: readonly StartChange[]): UserMap {
-    return this.#withChanges(byName(meta.leases(userDb)), changes, meta.leases(retiredLoginDb));
+    const stored = byName(meta.leases(userDb));
+    const current = changes.filter((change) =>
+      appliesTo(stored.get(change.name)?.token ?? missingVersion, change),
+    );
+    return this.#withChanges(stored, current, meta.leases(retiredLoginDb));
   }
 
   /** Whether partition 0 has users, including uncommitted ones. */
@@ -331,7 +335,10 @@ export class Users {
 
   #updateAll(): void {
     this.#revision += 1;
-    const retired = this.#replica?.list(retiredLoginDb) ?? [];
+    const retired = [
+      ...(this.#replica?.list(retiredLoginDb) ?? []),
+      ...this.unapplied().flatMap((effect) => (isPut(effect, retiredLoginDb) ? effect.lease : [])),
+    ];
     this.#update(this.#withPassword(this.#withChanges(this.#stored, this.#startChanges, retired)));
   }
 
@@ -340,7 +347,7 @@ export class Users {
     return new Map([...stored].map(([name, { value }]) => [name, parseUser(value)]));
   }
 
-  /** Skips each change that would make a retired login work again. */
+  /** Each change replaces its user, unless that would make a retired login work again. */
   #withChanges(
     stored: StoredUsers,
     changes: readonly StartChange[],
@@ -351,10 +358,7 @@ export class Users {
     const retiredIds = byName(retired);
     const working = this.#withPassword(before);
     const users = new Map(before);
-    for (const change of changes) {
-      const { name } = change;
-      const version = stored.get(name)?.token ?? missingVersion;
-      const user = afterChange({ user: before.get(name), version }, change, this.sha256Hex);
+    for (const { name, user } of changes) {
       if (user === undefined) {
         users.delete(name);
         continue;
@@ -404,6 +408,10 @@ export class Users {
 
 function byName(leases: Iterable<Lease>): Map<ByteString, Lease> {
   return new Map(Array.from(leases, (lease) => [lease.key, lease]));
+}
+
+function isPut(effect: Effect, db: number): effect is Extract<Effect, { kind: 'put' }> {
+  return effect.kind === 'put' && effect.lease.db === db;
 }
 
 function parseUser(text: ByteString): User {

@@ -181,7 +181,9 @@ describe('fencepost cluster status', () => {
     const view = viewOf(groupsOf([1, 1]), { nodes });
     const { code, text } = await run(['status'], view);
     const json = JSON.parse((await run(['status', '--json'], view)).text);
-    expect(json.usersWarning).toMatch(/node 1 differs.* node 2 is unreadable.*#change-the-users$/);
+    expect(json.usersWarning).toMatch(
+      /node 1 differs.* node 2 is unreadable.* ACL LOAD .*#change-the-users$/,
+    );
     expect(text).toContain(`\nwarning: ${json.usersWarning}\n`);
     expect(text).toContain('\nlast error with node 4: a=b; c\n');
     expect([code, json.nodes[2].lastError]).toEqual([0, 'a=b; c']);

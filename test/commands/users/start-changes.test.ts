@@ -1,11 +1,12 @@
-import { expect, test } from 'vitest';
+import { describe, expect, test } from 'vitest';
 import { limits } from '../../../src/base/limits.ts';
 import { createCommandTable } from '../../../src/commands/command.ts';
 import { changesRequest } from '../../../src/commands/users/acl.ts';
-import { afterChange, loginsOf } from '../../../src/commands/users/start-changes.ts';
+import { loginsOf, type StartChange } from '../../../src/commands/users/start-changes.ts';
 import { changeUser, type User } from '../../../src/commands/users/user.ts';
-import { parseAclFile, Users } from '../../../src/commands/users/users.ts';
+import { Users } from '../../../src/commands/users/users.ts';
 import { allCommands } from '../../../src/policies/hooks.ts';
+import { OK } from '../../../src/resp/reply.ts';
 import { sha256Hex } from '../../harness/request.ts';
 import { openSingle } from '../../harness/small-cluster.ts';
 
@@ -18,30 +19,58 @@ function userOf(rules: string): User | undefined {
   return rules === '' ? undefined : user;
 }
 
-function changeOf(lines: { readonly old: string; readonly next: string }, version?: number) {
-  const oldLogins = loginsOf('app', userOf(lines.old), sha256Hex);
-  return { name: 'app', version, oldLogins, user: userOf(lines.next) };
+function changeOf(line: string, version: number | undefined, oldLine = ''): StartChange {
+  const oldLogins = loginsOf('app', userOf(oldLine), sha256Hex);
+  return { name: 'app', version, oldLogins, user: userOf(line) };
 }
 
-test.each([
-  ['on >a', 'on >b +get', 'on >a +set', 'on >b +set'],
-  ['on >a', 'on >b', 'off >a', 'off >b'],
-  ['on >a', 'on >b', 'on >c', 'on >c'],
-  ['on >a', 'on >b', '', ''],
-  ['on >a >b', 'on >b >c', 'on >a', 'on'],
-  ['on >a', '', 'on >a >c', 'on >c'],
-  ['on >a', 'off >a', 'on >a +get', 'on +get'],
-  ['on nopass', 'on >a', 'on nopass +get', 'on >a +get'],
-  ['', 'on >a', 'on >c', 'on >c'],
-])('a line from %j to %j turns the newer user %j into %j', (old, next, stored, expected) => {
-  const change = changeOf({ old, next }, 1);
-  const result = afterChange({ user: userOf(stored), version: 2 }, change, sha256Hex);
-  expect(result).toEqual(userOf(expected));
+/** Returns a leader whose user `app` has lost the password `leaked`, and has gained `spare`. */
+function openLeader() {
+  const client = openSingle();
+  const { server, router, cluster } = client.node;
+  client.ask('ACL', 'SETUSER', 'app', 'on', '>a', '>leaked', '+get');
+  const oldVersion = server.users.findStored('app').version;
+  client.ask('ACL', 'SETUSER', 'app', '<leaked', '>spare', '+set');
+  const { user: before, version } = server.users.findStored('app');
+  const userAfter = (change: StartChange): User | undefined => {
+    let kind = '';
+    router.askMeta(changesRequest([change]), (reply) => {
+      kind = reply.kind;
+    });
+    cluster.settle();
+    expect(kind).toBe(OK.kind);
+    return server.users.findStored('app').user;
+  };
+  return { before, version, oldVersion, userAfter };
+}
+
+test.each(['on >b +ping', 'on >a', 'off >a', ''])('the line %j replaces the whole user', (line) => {
+  const { version, userAfter } = openLeader();
+  expect(userAfter(changeOf(line, version))).toEqual(userOf(line));
 });
 
-test('a leader that takes the request for an ACL file refuses it', () => {
-  const [, , path = '', text = ''] = changesRequest([changeOf({ old: '', next: 'on >a' })]);
-  expect(parseAclFile(text, path, context)).toContain('should start with user keyword');
+test('a line with a removed password leaves its user as it is', () => {
+  const { before, version, userAfter } = openLeader();
+  expect(userAfter(changeOf('on >b >leaked', version))).toEqual(before);
+});
+
+test.each(['on >b', ''])('a delayed request with the line %j undoes no later change', (line) => {
+  const { before, oldVersion, userAfter } = openLeader();
+  expect(userAfter(changeOf(line, oldVersion))).toEqual(before);
+});
+
+describe.each(['an old', 'no'])('a node of 0.11.0 that remembers %s version', (kind) => {
+  test.each(['on >b +ping', ''])('replaces the whole user with the line %j', (line) => {
+    const { oldVersion, userAfter } = openLeader();
+    const version = kind === 'no' ? undefined : oldVersion;
+    expect(userAfter(changeOf(line, version, 'on >a >leaked'))).toEqual(userOf(line));
+  });
+
+  test('brings back no removed password', () => {
+    const { before, oldVersion, userAfter } = openLeader();
+    const version = kind === 'no' ? undefined : oldVersion;
+    expect(userAfter(changeOf('on >leaked', version, 'on >a'))).toEqual(before);
+  });
 });
 
 test('the cluster remembers a limited number of removed passwords, the latest ones', () => {
@@ -54,7 +83,7 @@ test('the cluster remembers a limited number of removed passwords, the latest on
     client.ask('ACL', 'DELUSER', 'app');
   }
   const comesBack = (password: number): boolean => {
-    users.anticipate([changeOf({ old: '', next: `on >${password}` }, 0)]);
+    users.anticipate([changeOf(`on >${password}`, 0)]);
     return users.logIn('app', `${password}`) !== undefined;
   };
   expect([countPerUser - 1, countPerUser].map(comesBack)).toEqual([true, false]);

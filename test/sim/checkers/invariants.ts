@@ -265,6 +265,9 @@ type ScenarioInvariant =
   | 'a release that frees a lease ends no wait'
   | 'waiters and pollers both get a busy lock'
   | 'a starving poller has asked for its lock'
+  | 'a start replaces exactly the users whose lines have changed'
+  | 'a start revives no removed password'
+  | 'a start stores a changed requirepass'
   | 'a replaced cluster stays dead'
   | 'a drill never stops production'
   | 'every node dials a new member';
