@@ -20,13 +20,14 @@ export const releases = {
   '79c9d585': '79c9d585d068112995444b543e52af6fdd08869a',
   '73dafd8b': '73dafd8b7f8d634149585e60a2a2d048d456743d',
   '68e307d7': '68e307d7b56a349da6a1127cb9fd4996952b6678',
+  '042f7032': '042f7032b1c52d972e73d6630d95c7f667186ef7',
 } as const;
 
 export type Release = keyof typeof releases;
 
 /** The release from which a cluster upgrades to this build one node at a time. */
-export const lastRelease = '68e307d7' satisfies Release;
-export const lastReleaseVersion = '0.10.0';
+export const lastRelease = '042f7032' satisfies Release;
+export const lastReleaseVersion = '0.11.0';
 
 /** Returns whether a test of a release must be skipped, as in a shallow clone. See `lacks`. */
 export function lacksRelease(release: Release): boolean {

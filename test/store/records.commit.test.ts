@@ -99,12 +99,16 @@ test.for([
 });
 
 test.skipIf(lacksRelease(lastRelease))(
-  'the last release opens a folder with the additions of 0.11.0',
+  'the last release applies the next edit after this build has applied or skipped a line',
   { timeout: 600_000 },
   async () => {
     const dataFolder = unpacked('0.11.0', 'started-over');
+    for (const inFile of ['third', 'first']) {
+      const { server } = await startWithUser({ dataFolder }, { inFile, works: 'third' });
+      await server.stop();
+    }
     const options = { dataFolder, build: await buildRelease(lastRelease) };
-    const { call } = await startWithUser(options, { inFile: 'second', works: 'second' });
+    const { call } = await startWithUser(options, { inFile: 'fourth', works: 'fourth' });
     expect(await call('KREAD', 'kept')).toContain('"value"');
   },
 );

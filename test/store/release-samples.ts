@@ -60,6 +60,8 @@ export const samples: readonly Sample[] = [
   { release: '73dafd8b', nodeCount: 3, partitionCount: 4, signal: 'SIGKILL', hasLeap: true },
   { release: '68e307d7', nodeCount: 1, partitionCount: 4, signal: 'SIGTERM' },
   { release: '68e307d7', nodeCount: 3, partitionCount: 4, signal: 'SIGKILL', hasLeap: true },
+  { release: '042f7032', nodeCount: 1, partitionCount: 4, signal: 'SIGTERM' },
+  { release: '042f7032', nodeCount: 3, partitionCount: 4, signal: 'SIGKILL', hasLeap: true },
 ];
 
 /** Returns the locks with votes: in a checkpoint, and in the log after it. */
@@ -132,6 +134,8 @@ export async function writeSample(
   const flags = early === undefined ? [] : ['--unique-owners', uniqueOwners];
   await Promise.all([site.startAll(flags), needsInit && site.group.init(1)]);
   if (sample.hasLeap) await restartAsCopy(site, flags);
+  // Since 042f7032, a start from copies begins a recovery period. Earlier releases reply an error.
+  if (sample.hasLeap) await site.send([['FENCEPOST', 'END-RECOVERY']]);
   const backUp = (id: number): void => {
     const args = [path.join(site.group.folder, backupName), '--node', addressOf(site, id)];
     execFileSync(process.execPath, [commandIn(build), 'backup', ...args]);

@@ -20,14 +20,10 @@ export interface Access {
 /** No lease expires during the test, so a lock that is left behind stops all its waiters. */
 const patient = { ttlMs: 600_000, waitMs: 600_000 };
 
-/**
- * A leader of 0.10.0 gives `SET NX` a lock only while its queue is empty. So the callers of the
- * last lock proceed in rounds, in which each has one turn.
- */
 const locks = [
-  { name: 'busy-a', callerCount: 5, hasRounds: false },
-  { name: 'busy-b', callerCount: 5, hasRounds: false },
-  { name: 'in-rounds', callerCount: 1, hasRounds: true },
+  { name: 'busy-a', callerCount: 5 },
+  { name: 'busy-b', callerCount: 5 },
+  { name: 'quiet', callerCount: 1 },
 ] as const;
 
 const pollMs = 200;
@@ -53,9 +49,6 @@ export class Callers {
   readonly #callers: string[] = [];
   readonly #served = new Set<string>();
   readonly #turnCounts = { old: 0, new: 0, plain: 0 };
-  readonly #inRounds = new Set<string>();
-  /** The callers that have had their turn in this round. */
-  readonly #resting = new Set<string>();
   #isFinished = false;
 
   /** Starts three clients of each kind, which prefer different nodes. */
@@ -111,11 +104,10 @@ export class Callers {
     const label = `${kind} ${number}`;
     this.#clients.push(client);
     this.#kept.push(await client.acquire(`kept by ${label}`, { ttlMs: 30_000 }));
-    for (const { name, callerCount, hasRounds, section } of this.#locks) {
+    for (const { name, callerCount, section } of this.#locks) {
       for (let at = 0; at < callerCount; at += 1) {
         const caller = `${label}, ${name} ${at}`;
         this.#callers.push(caller);
-        if (hasRounds) this.#inRounds.add(caller);
         this.#repeat(caller, 0, () =>
           client.using(name, patient, ({ token }) => this.#work(section, { kind, caller }, token)),
         );
@@ -134,12 +126,9 @@ export class Callers {
       const reply = await redis.call(...args);
       return { reply, mayBeRepeated: closeCount > before };
     };
-    for (const { name, hasRounds, section } of this.#locks) {
+    for (const { name, section } of this.#locks) {
       const caller = `plain ${number}, ${name}`;
-      if (hasRounds) {
-        this.#callers.push(caller);
-        this.#inRounds.add(caller);
-      }
+      this.#callers.push(caller);
       this.#repeat(caller, pollMs, async () => {
         const owner = randomUUID();
         const release = () => send('EVAL', releaseScript, 1, name, owner);
@@ -164,15 +153,11 @@ export class Callers {
     section.leave(caller);
     this.#served.add(caller);
     this.#turnCounts[kind] += 1;
-    if (this.#inRounds.has(caller)) this.#resting.add(caller);
-    if (this.#resting.size === this.#inRounds.size) this.#resting.clear();
   }
 
   #repeat(caller: string, pauseMs: number, takeTurn: () => Promise<void>): void {
     const loop = async (): Promise<void> => {
-      for (; !this.#isFinished; await elapse(pauseMs)) {
-        await (this.#resting.has(caller) ? elapse(pollMs) : takeTurn());
-      }
+      for (; !this.#isFinished; await elapse(pauseMs)) await takeTurn();
     };
     this.#loops.push(loop().catch((failure) => void this.#failures.push(`${caller}: ${failure}`)));
   }

@@ -1,5 +1,6 @@
 import { Redis } from 'ioredis';
 import { expect, onTestFinished, test } from 'vitest';
+import { protocolVersions } from '../../../src/base/versions.ts';
 import { fencepostVersion } from '../../../src/telemetry/version.ts';
 import { blocksOf, oldBlocksOf } from '../../harness/manual.ts';
 import { NodeGroup } from '../../harness/node-group.ts';
@@ -28,21 +29,17 @@ test.skipIf(lacksRelease(lastRelease))(
     onTestFinished(() => group.stop());
     const nodes = ids.map((id) => ({ host: '127.0.0.1', port: group.portOf(id) }));
     const callers = await Callers.start(old, { nodes });
-    const cluster = new ChangingCluster(callers, (id, ...args) => group.ask(id, ...args));
+    const cluster = new ChangingCluster(old, callers, (id, ...args) => group.ask(id, ...args));
     await cluster.check();
 
-    for (const [build, version, flags] of [
-      [repositoryFolder(), fencepostVersion, []],
-      // The changelog's way back asks for this setting.
-      [old, lastReleaseVersion, ['--tokens-above', 'now']],
-    ] as const) {
+    for (const build of [repositoryFolder(), old]) {
       group.useBuild(build);
       for (const id of ids) {
         await group.end(id, 'SIGTERM');
         await callers.progress();
-        await group.start(id, [...group.foundingFlags(id), ...flags]);
+        await group.start(id);
         await expect.poll(async () => (await group.runClusterCommand(id, 'status')).code).toBe(0);
-        await cluster.checkChanged(id, version);
+        await cluster.checkChanged(id, build);
       }
     }
     await cluster.finish();
@@ -64,7 +61,7 @@ test.skipIf(process.platform !== 'linux' || lacksRelease(lastRelease))(
       tls: { ca: site.read('ca.crt') },
     });
     const callers = await Callers.start(old, { nodes: ids.map(addressOf), login: loginOf('app') });
-    const cluster = new ChangingCluster(callers, async (id, command, ...args) => {
+    const cluster = new ChangingCluster(old, callers, async (id, command, ...args) => {
       const redis = new Redis({ ...addressOf(id), ...loginOf('admin') });
       return await redis.call(command, ...args).finally(() => redis.disconnect());
     });
@@ -72,11 +69,8 @@ test.skipIf(process.platform !== 'linux' || lacksRelease(lastRelease))(
 
     const step = (number: number) => blocksOf(number, 'upgrade').join('');
     const installs = [step(3), ...step(4).trim().split(' &&\n')];
-    for (const [build, version] of [
-      [repositoryFolder(), fencepostVersion],
-      [old, lastReleaseVersion],
-      [repositoryFolder(), fencepostVersion],
-    ] as const) {
+    for (const build of [repositoryFolder(), old, repositoryFolder()]) {
+      const version = versionOf(build);
       const paste = (commands: string) =>
         site.asAdmin(build === old ? withOldCommand(commands) : commands);
       site.writeArchive(build, version);
@@ -84,7 +78,7 @@ test.skipIf(process.platform !== 'linux' || lacksRelease(lastRelease))(
       await paste(step(2));
       for (const [at, commands] of installs.entries()) {
         await paste(commands);
-        await cluster.checkChanged(at + 1, version);
+        await cluster.checkChanged(at + 1, build);
       }
       expect(await paste(step(5))).toContain('matches this folder');
       await expectStatusToShow(site, version);
@@ -96,27 +90,39 @@ test.skipIf(process.platform !== 'linux' || lacksRelease(lastRelease))(
 /** Sends a command to one node, and returns the reply. */
 type Ask = (id: number, command: string, ...args: string[]) => Promise<unknown>;
 
-/** Knows which version each node should run. */
+function versionOf(build: string): string {
+  return build === repositoryFolder() ? fencepostVersion : lastReleaseVersion;
+}
+
+/** Knows which build each node should run. */
 class ChangingCluster {
-  readonly #versions = ids.map(() => lastReleaseVersion);
+  readonly #builds: string[];
   readonly #callers: Callers;
   readonly #ask: Ask;
 
-  constructor(callers: Callers, ask: Ask) {
-    expect(fencepostVersion, 'INFO must distinguish the builds').not.toBe(lastReleaseVersion);
+  constructor(firstBuild: string, callers: Callers, ask: Ask) {
+    this.#builds = ids.map(() => firstBuild);
     this.#callers = callers;
     this.#ask = ask;
   }
 
+  /** Until a release is prepared, only the protocol distinguishes this build from the last one. */
   async check(): Promise<void> {
-    const infos = await Promise.all(ids.map((id) => this.#ask(id, 'INFO')));
-    const versions = infos.map((info) => /^fencepost_version:(\S+)/m.exec(String(info))?.[1]);
-    expect(versions).toEqual(this.#versions);
+    const readAll = async (field: string) => {
+      const infos = await Promise.all(ids.map((id) => this.#ask(id, 'INFO')));
+      return infos.map((info) => new RegExp(`^${field}:(\\S+)`, 'm').exec(String(info))?.[1]);
+    };
+    expect(await readAll('fencepost_version')).toEqual(this.#builds.map(versionOf));
+    const isUpgraded = this.#builds.every((build) => build === repositoryFolder());
+    const protocol = isUpgraded ? protocolVersions.current : protocolVersions.oldest;
+    await expect
+      .poll(() => readAll('cluster_protocol_version'))
+      .toEqual(ids.map(() => `${protocol}`));
   }
 
   /** The changed node leads the others, and then the other way round. */
-  async checkChanged(id: number, version: string): Promise<void> {
-    this.#versions[id - 1] = version;
+  async checkChanged(id: number, build: string): Promise<void> {
+    this.#builds[id - 1] = build;
     await this.check();
     for (const leader of [id, (id % ids.length) + 1]) {
       await expect
