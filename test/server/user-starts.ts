@@ -168,7 +168,7 @@ function rulesOf({ password, command }: Line): readonly string[] {
   return ['on', `>${password}`, `+${command}`];
 }
 
-/** A node with a new `requirepass` learns of another change, and crashes before it has submitted. */
+/** A node learns of another change, and crashes before it has submitted its new `requirepass`. */
 async function interruptNewPassword(path: string): Promise<void> {
   const admin = openSingle();
   const leader = admin.node;
