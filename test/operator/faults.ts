@@ -21,6 +21,7 @@ const faultKinds = [
   'cp',
   'snapshot',
   'snapshots of all nodes',
+  'volume snapshot',
   'move',
   'abandoned move',
   'copy and lagging node',

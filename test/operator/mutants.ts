@@ -57,6 +57,12 @@ export const mutants: Readonly<Record<string, Mutant>> = {
     edits: [{ file: 'src/recovery/folder-mark.ts', from: '#renew() {', to: '#renew() { return;' }],
     opening: 'changed files',
   },
+  'mark-not-stored': {
+    edits: [
+      { file: 'src/recovery/member-file.ts', from: 'async () => mark', to: 'async () => ""' },
+    ],
+    opening: 'volume snapshots',
+  },
   'no-clock-floor': {
     edits: [{ ...floor, to: 'this.lastToken' }],
     hasClockTokens: true,

@@ -22,7 +22,8 @@ interface Copy extends Saved {
   readonly wasRunning: boolean;
 }
 
-type Method = 'cp' | 'snapshot' | 'rsync' | 'rsync --inplace';
+/** A `snapshot` rolls the whole machine back, and a `volume snapshot` only the data folder. */
+type Method = 'cp' | 'snapshot' | 'volume snapshot' | 'rsync' | 'rsync --inplace';
 
 const syncMethods = ['rsync', 'rsync --inplace'] as const;
 
@@ -35,6 +36,7 @@ const slips = [
   'copy and lagging node',
   'changed files',
   'abandoned move',
+  'volume snapshots',
 ] as const;
 
 /** No server can notice these, so they happen only with clock-based tokens. */
@@ -45,6 +47,14 @@ type Accident = (typeof accidents)[number];
 export const openings = [...slips, ...accidents] as const;
 
 export type Opening = (typeof openings)[number];
+
+/** These also happen to a single server. */
+const inPlaceOpenings: readonly Opening[] = [
+  'copies in place',
+  'changed files',
+  'volume snapshots',
+  ...accidents,
+];
 
 /** The time in which clients get locks that a copy lacks, or try those of others. */
 const workMs = 600;
@@ -73,7 +83,7 @@ export class Operator {
     const world = this.#world;
     const drawn = this.#random.pick(world.hasClockTokens ? openings : slips);
     const opening = chosen ?? drawn;
-    const mayBeSingle = ['copies in place', 'changed files', ...accidents].includes(opening);
+    const mayBeSingle = inPlaceOpenings.includes(opening);
     const isSingle = opening === 'old only voter' || (mayBeSingle && this.#random.oneIn(2));
     world.note(`STEP opening: ${opening}, ${isSingle ? 'one node' : 'three nodes'}`);
     if (!isSingle) world.members = [1, 2, 3];
@@ -106,6 +116,7 @@ export class Operator {
   async #open(opening: Opening): Promise<void> {
     const world = this.#world;
     if (opening === 'changed files') return await this.#syncBack();
+    if (opening === 'volume snapshots') return await this.#rollBackVolumes();
     if (opening === 'old only voter') {
       await this.#grow();
       await this.#tidyUp();
@@ -354,10 +365,37 @@ export class Operator {
     await this.#putBack(world.nodes, random.pick(syncMethods), copies);
   }
 
+  /** Only the member files reveal these snapshots, and the nodes must wait for the old holders. */
+  async #rollBackVolumes(): Promise<void> {
+    const world = this.#world;
+    const stopAll = () => world.stop(world.nodes, this.#random.pick(['SIGKILL', 'SIGTERM']));
+    await stopAll();
+    const copies = this.#takeCopies();
+    // A hard link keeps the mark's time of creation, as a snapshot does.
+    for (const { id, path } of copies) {
+      fs.linkSync(join(world.machine(id).folder, 'original'), `${path}.mark`);
+    }
+    world.hasMemberFiles = true;
+    world.start();
+    if (!(await world.until(30_000, () => world.confirmHealth()))) throw new Error('no restart');
+    await elapse(workMs);
+    await stopAll();
+    world.note('STEP roll the volumes back');
+    for (const copy of copies) {
+      const machine = world.machine(copy.id);
+      await this.#place(copy, machine, 'volume snapshot');
+      fs.renameSync(`${copy.path}.mark`, join(machine.folder, 'original'));
+    }
+    world.start();
+    await this.#watch();
+    await this.#tidyUp();
+    world.hasMemberFiles = false;
+  }
+
   async #place(copy: Copy, machine: Machine, method: Method): Promise<void> {
     const world = this.#world;
     let looksOriginal = method === 'snapshot';
-    if (method === 'cp' || method === 'snapshot') {
+    if (method === 'cp' || method === 'snapshot' || method === 'volume snapshot') {
       await world.empty([machine]);
       world.copy({ folder: copy.path }, machine.folder);
       // A volume snapshot keeps the file's time of creation, which has the same effect.
