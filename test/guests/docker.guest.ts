@@ -81,7 +81,7 @@ test("after the guide's step for a snapshot, the server refuses new locks", asyn
   await inClone('docker stop fencepost');
   await paste('repair --restored');
   await inClone('docker start fencepost');
-  await expect.poll(tryLock).toContain('end-recovery');
+  await expect.poll(() => tryLock('lost')).toContain('end-recovery');
   await inClone('docker rm --force fencepost');
 });
 
@@ -158,7 +158,7 @@ test('all modes then work in a container, and those without discovery on the hos
 test('after lost volumes, a bare up refuses the held lock until the period is ended', async () => {
   await inClone(`${compose} down --volumes; ${compose} up --detach`);
   await waitForInit();
-  await expect.poll(tryLock).toContain('end-recovery');
+  await expect.poll(() => tryLock('kept')).toContain('end-recovery');
   await paste('end-recovery');
   await acquire('kept');
 });
@@ -187,9 +187,9 @@ async function acquire(name: string): Promise<number> {
   return token;
 }
 
-/** Returns the reply to a request for the lock `kept`, even if it is an error. */
-function tryLock(): Promise<string> {
-  return call('KLOCK kept rival 3600000 2>&1 || true');
+/** Returns the reply to a request for a lock, even if it is an error. */
+function tryLock(name: string): Promise<string> {
+  return call(`KLOCK ${name} rival 3600000 2>&1 || true`);
 }
 
 async function expectKept(token: number): Promise<void> {
