@@ -20,6 +20,12 @@ export class IndexTable {
     return this.#indexes[this.#slotOf(hash)] ?? 0;
   }
 
+  /** Like `get`, but returns undefined if the table has forgotten the hash, or has never got it. */
+  find(hash: number): number | undefined {
+    const slot = this.#slotOf(hash);
+    return this.#hashes[slot] === hash ? this.#indexes[slot] : undefined;
+  }
+
   raise(hash: number, index: number): void {
     const slot = this.#slotOf(hash);
     this.#hashes[slot] = hash;

@@ -14,8 +14,8 @@ export const timing = {
   /** A longer gap between two turns is a pause of the process, and counts only as this long. */
   pauseMs: 300,
   /**
-   * After a pause of `longPauseMs`, a command is late once it has waited this long. RedLock.net
-   * gives up after a second, and leaves its connection open.
+   * If its node has paused or had no leader for `longPauseMs`, a command is late once it has waited
+   * this long. RedLock.net gives up after a second, and leaves its connection open.
    */
   lateMs: 900,
   /** Overload and throttling cause shorter gaps between two turns, and must cause no error. */

@@ -127,6 +127,11 @@ class SendingNode implements Origin {
     return false;
   }
 
+  toOwnMs(otherMicros: number): number {
+    const { nowMs, nowMicros } = this.#options.turn;
+    return nowMs - (nowMicros - this.#roll.toOwnMicros(otherMicros)) / 1_000;
+  }
+
   receiveRoll(answer: RollAnswer): void {
     for (const [partition, roll] of answer.partitions.entries())
       this.streams.get(partition)?.noteRoll(roll);

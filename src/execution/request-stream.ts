@@ -6,7 +6,7 @@ import { NOT_REPORTED, type Work } from '../commands/connection/work.ts';
 import type { WaitClock } from '../partition/log-clock.ts';
 import { UnloggedReplies } from '../partition/receipts.ts';
 import { type Loss, NO_LEADER } from '../partition/waiter.ts';
-import { awaitsPrevious } from '../policies/late/delay.ts';
+import { awaitsPrevious, type Delay, type SeenIndexes } from '../policies/late/delay.ts';
 import type { PartitionRoll } from '../policies/late/roll-call.ts';
 import { type ErrorReply, NONE } from '../resp/reply.ts';
 import { busyRunCount, type Turn } from '../scheduler/turn.ts';
@@ -23,6 +23,7 @@ export interface RequestStreamOptions {
   readonly gate: ScriptGate;
   readonly turn: Turn;
   readonly clock: WaitClock;
+  readonly seenIndexesOf: (context: PartitionContext) => SeenIndexes;
 }
 
 /** The node that sends the requests. */
@@ -40,6 +41,8 @@ export interface Origin {
   withheldBytes: number;
   /** Whether the node has recently said which requests are late. If not, this asks it. */
   checkRoll(): boolean;
+  /** Converts a time of the node's clock to `Turn.nowMs`. The result is never too late. */
+  toOwnMs(otherMicros: number): number;
   answer(id: number, partition: number, answer: ResponseBody): void;
 }
 
@@ -167,6 +170,7 @@ export class RequestStream {
       if (hasTimedOut) return this.#leave(request, undefined);
       if (!this.#origin.checkRoll()) return 'leader';
       if (awaitsPrevious(request)) return 'order';
+      this.#date(request.delay);
     }
     // The end of a wait has its own chain, but must follow the request that it names.
     const target = work.kind === 'end-wait' ? this.#waits.get(work.requestId) : undefined;
@@ -208,6 +212,16 @@ export class RequestStream {
     const scriptsIndex = this.#options.gate.ownIndex;
     const sinceIndex = chain.awaitedIndex;
     this.#answer(id, { kind: 'done', reply, micros, scriptsIndex, sinceIndex });
+  }
+
+  /**
+   * Dates a late request by this node's clock. Its own node was paused or cut off, and so has
+   * missed writes that came before the client could have moved on.
+   */
+  #date(delay: Delay): void {
+    if (delay.datedMicros === undefined) return;
+    const seen = this.#options.seenIndexesOf(this.#context);
+    delay.patientIndex = seen.patientIndexAt(this.#origin.toOwnMs(delay.datedMicros));
   }
 
   /** Only this node knows the reason of an error that it has created. */

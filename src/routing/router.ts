@@ -37,6 +37,7 @@ import { DoctorRounds } from '../policies/doctor/doctor-rounds.ts';
 import type { PolicyHost } from '../policies/hooks.ts';
 import { Pauses } from '../policies/late/pauses.ts';
 import { RollAnswers } from '../policies/late/roll-call.ts';
+import { nodeOf, type ReplicaId } from '../raft/types.ts';
 import { type ErrorReply, NONE, OK, ownError, type Reply } from '../resp/reply.ts';
 import type { Turn } from '../scheduler/turn.ts';
 import { AsyncWaits } from './async-waits.ts';
@@ -126,7 +127,10 @@ export class Router {
     this.#execution = execution;
     this.#gate = gate;
     this.#queues = partitions.all.map((context) => new ForwardQueue(context, sending));
-    this.#receiver = new RequestReceiver(parts);
+    this.#receiver = new RequestReceiver({
+      ...parts,
+      seenIndexesOf: (context) => this.#queueOf(context).seen,
+    });
     this.#rollAnswers = new RollAnswers({
       isSettling: () => this.isSettling,
       beginTurn: options.beginTurn,
@@ -444,6 +448,9 @@ export class Router {
     const { nowMicros, horizon } = this.#options.turn;
     this.#pauses.tick({ nowMicros, nowMs, readMs: horizon.arrivalMs });
     for (const queue of this.#queues) queue.tick();
+    const { voters } = this.partitions.meta.partition.raft.configuration;
+    const runsLastRelease = (id: ReplicaId): boolean => this.#cluster.runsLastRelease(nodeOf(id));
+    this.#pauses.mayMeetLastRelease = voters.some(runsLastRelease);
     this.#pauses.noteStall(Math.max(...this.#queues.map(({ stalledMs }) => stalledMs)), nowMs);
     this.#receiver.tick();
     this.#execution.tick();

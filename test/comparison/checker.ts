@@ -1,4 +1,3 @@
-import { limits } from '../../src/base/limits.ts';
 import { timing } from '../../src/base/timing.ts';
 import { extendsWriteLock, findException, findRefusal } from './exceptions.ts';
 import { type Copy, copyOf, type Delivery, type Intent, type Owner } from './model.ts';
@@ -197,9 +196,7 @@ export class Checker {
     const { startMs = 0, endMs = -Infinity } = this.#network.pauses.get(wire.nodeId) ?? {};
     const wasPaused = arrivalMs < endMs + settlingMs;
     const sinceMs = wasPaused ? Math.min(startMs, arrivalMs) : arrivalMs;
-    const isLong = wasPaused && endMs - startMs + 2 * timing.tickMs > timing.longPauseMs;
-    const limitMs = isLong ? timing.lateMs : limits.leaderWaitMs;
-    const isOverdue = this.#nowMs() - sinceMs + 2 * timing.tickMs > limitMs;
+    const isOverdue = this.#nowMs() - sinceMs + 2 * timing.tickMs > timing.lateMs;
     if (!isHeard || isOverdue) return;
     this.#report('early LATE', owner, `${intent.op} of ${owner.name} arrived at ${arrivalMs}`);
   }

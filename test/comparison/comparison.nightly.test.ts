@@ -101,7 +101,7 @@ describe('the comparison of delayed commands with one Redis', () => {
   const late = new Error('LATE the command was delayed');
 
   test('a new lease outlasts the release that each kind of fault has delayed', async () => {
-    const faults = ['frozen follower', 'frozen leader', 'stalled link'];
+    const faults = ['frozen follower', 'frozen leader', 'stalled link', 'slow failover'];
     const missing = new Set([
       ...faults.map((fault) => `releases that a new lease has overtaken, ${fault}`),
       'late releases that nothing has overtaken',

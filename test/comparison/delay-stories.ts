@@ -1,7 +1,7 @@
 import { limits } from '../../src/base/limits.ts';
 import { type Command, type LockStyle, shortMs } from './lock-styles.ts';
 import { Wire } from './network.ts';
-import { isError, isGrant, Story, splitPool } from './story.ts';
+import { isError, isGrant, Story, safeTimeoutMs, splitPool } from './story.ts';
 
 /** Both outlast the run. A repeated `KLOCK` with the shorter one has nothing to change. */
 const [firstTtlMs, laterTtlMs] = ['900000', '600000'];
@@ -130,7 +130,7 @@ export class DelayStory extends Story<LockStyle> {
     const closes = !timeline.prng.oneIn(3);
     const timeoutMs = closes
       ? timeline.prng.pick([350, 500, 1_000, 3_000])
-      : this.findSafeTimeoutMs() + timeline.prng.pick([0, timeline.prng.below(4_000)]);
+      : safeTimeoutMs + timeline.prng.pick([0, timeline.prng.below(4_000)]);
     const isAnswered = await Promise.race([
       this.send(this.#wire, commands).then(() => true),
       timeline.sleep(timeoutMs).then(() => false),

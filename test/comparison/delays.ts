@@ -13,8 +13,9 @@ import { Timeline } from './timeline.ts';
 
 /*
  * Programs with one address whose commands a node delays. A run has a few rounds. In each round,
- * one fault delays one node, and each `Story` uses a key of its own. The clients' own network is
- * quick, so one Redis would run all commands in the order in which they were sent.
+ * one fault delays one node, and each `Story` uses a key of its own. In a cluster, the last fault
+ * is a slow failover. The clients' own network is quick, so one Redis would run all commands in the
+ * order in which they were sent.
  */
 
 interface Family<Style extends { readonly name: string }> {
@@ -77,9 +78,10 @@ async function compareFamily<Style extends { readonly name: string }>(
   timeline.note(JSON.stringify({ ...cluster, nodeCount }));
   const network = new Network(timeline, servers, { nodeCount, ...quickNetwork });
   const findings: Findings = { violations: [], counts: new Map() };
+  const lastRound = servers.stall === undefined ? roundCount : roundCount + 1;
   const playRounds = async (): Promise<void> => {
-    for (let round = 1; round <= roundCount; round += 1) {
-      const delay = planDelay(network);
+    for (let round = 1; round <= lastRound; round += 1) {
+      const delay = round > roundCount ? planSlowFailover(network) : planDelay(network);
       const stories = Array.from({ length: storyCount }, (_, at) => {
         const key = `${prng.pick(['plain', 'unique'])}:${family.name}:${round}:${at}`;
         return family.createStory({ network, findings, delay, key, style: prng.pick(styles) });
@@ -90,7 +92,7 @@ async function compareFamily<Style extends { readonly name: string }>(
   try {
     const isOver = await Promise.race([
       playRounds().then(() => true),
-      timeline.runUntil(roundCount * 60_000).then(() => false),
+      timeline.runUntil(lastRound * 60_000).then(() => false),
     ]);
     if (!isOver) throw new Error('a program still waits for a reply');
   } catch (error) {
@@ -126,6 +128,27 @@ function planDelay(network: Network): Delay {
   }
   const startMs = timeline.nowMs + preludeMs;
   return { kind, nodeId, startMs, endMs: startMs + ms, recoveredMs: startMs + ms + recoveryMs };
+}
+
+/** The leader freezes, and the election takes longer than a timeout, as after a split vote. */
+function planSlowFailover(network: Network): Delay {
+  const { timeline, servers, ids } = network;
+  const { prng } = timeline;
+  const lostLeaderId = servers.findLeader?.() ?? 1;
+  const followerIds = ids.filter((id) => id !== lostLeaderId);
+  const links = followerIds.flatMap((from) =>
+    followerIds.filter((to) => to !== from).map((to): Link => [from, to]),
+  );
+  const ms = prng.between(700, limits.peerTimeoutMs - 100);
+  timeline.after(preludeMs, () => {
+    timeline.note(`the followers can elect no leader for ${ms} ms`);
+    network.pause(lostLeaderId, ms + 1_500);
+    const end = servers.stall?.(links);
+    timeline.after(ms, () => end?.('delivers'));
+  });
+  const startMs = timeline.nowMs + preludeMs;
+  const times = { startMs, endMs: startMs + ms, recoveredMs: startMs + ms + recoveryMs };
+  return { kind: 'slow failover', nodeId: prng.pick(followerIds), lostLeaderId, ...times };
 }
 
 function stall({ timeline, servers }: Network, [from, to]: Link, ms: number): void {

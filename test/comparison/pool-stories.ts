@@ -3,12 +3,11 @@ import type { Command } from './lock-styles.ts';
 import { Wire } from './network.ts';
 import type { PoolStyle } from './pool-styles.ts';
 import type { Answer } from './servers.ts';
-import { isError, Story, type StoryOptions, splitPool } from './story.ts';
+import { isError, Story, type StoryOptions, safeTimeoutMs, splitPool } from './story.ts';
 
 /** The only reasons for which a lock may stay. Each plot names the evidence that it needs. */
 const exceptions = {
   splitPool,
-  extension: "a string's late extension overtakes its late release",
   openConnection: 'an acquisition times out on a connection that stays open',
   oneServer: 'one server grants a lock to a client that has hung up',
   noLeader: 'a command reaches no leader',
@@ -103,14 +102,12 @@ export class PoolStory extends Story<PoolStyle> {
   }
 
   /** A watchdog's extension and the release wait in the same node, on two connections. */
-  async #extendAndRelease(): Promise<Exception | undefined> {
+  async #extendAndRelease(): Promise<undefined> {
     const { network, style, key } = this.options;
     await this.#holdUntilFault(1);
     const extended = this.#call(style.extend?.(key, thread) ?? []);
     await network.timeline.sleep(10);
-    const answer = await this.#call(this.#release(thread));
-    const isOvertaken = (await extended) === 1 && isError(answer, 'LATE');
-    return isOvertaken && !style.isReentrant ? 'extension' : undefined;
+    await Promise.all([extended, this.#call(this.#release(thread))]);
   }
 
   /** The watchdog renews the lock through a healthy node while the unlock waits. */
@@ -139,10 +136,7 @@ export class PoolStory extends Story<PoolStyle> {
     const { network, style, key } = this.options;
     await this.#holdUntilFault(1);
     const closes = network.timeline.prng.oneIn(2);
-    await this.#call(this.#release(thread), {
-      ms: closes ? 500 : this.findSafeTimeoutMs(),
-      closes,
-    });
+    await this.#call(this.#release(thread), { ms: closes ? 500 : safeTimeoutMs, closes });
     await this.insist([this.#release(thread)]);
     this.#expectGrant(await this.insist([style.acquire(key, thread)]));
     await this.#expectHeld();

@@ -1,7 +1,7 @@
 import type { Command } from './lock-styles.ts';
 import { Wire } from './network.ts';
 import { stringScripts } from './scripts.ts';
-import { isGrant, Story } from './story.ts';
+import { isGrant, Story, safeTimeoutMs } from './story.ts';
 
 /*
  * A worker's release times out on a connection that stays open, and the worker then gets the lock.
@@ -76,7 +76,7 @@ export class StaleStory extends Story<StalePlot> {
     const { timeline } = this.options.network;
     return Promise.race([
       this.send(this.#releaseWire, [this.#release(worker)]).then(() => false),
-      timeline.sleep(this.findSafeTimeoutMs() + timeline.prng.below(1_000)).then(() => true),
+      timeline.sleep(safeTimeoutMs + timeline.prng.below(1_000)).then(() => true),
     ]);
   }
 

@@ -1,4 +1,3 @@
-import { limits } from '../../src/base/limits.ts';
 import { timing } from '../../src/base/timing.ts';
 import { settlingMs, type Violation } from './checker.ts';
 import type { Command } from './lock-styles.ts';
@@ -7,8 +6,10 @@ import type { Answer } from './servers.ts';
 
 /** The fault of a round. It delays the commands that clients send through one node. */
 export interface Delay {
-  readonly kind: 'frozen follower' | 'frozen leader' | 'stalled link';
+  readonly kind: 'frozen follower' | 'frozen leader' | 'stalled link' | 'slow failover';
   readonly nodeId: number;
+  /** The leader that has frozen, if the fault is a slow failover. */
+  readonly lostLeaderId?: number;
   readonly startMs: number;
   readonly endMs: number;
   readonly recoveredMs: number;
@@ -30,6 +31,12 @@ export interface StoryOptions<Style> {
 /** The summary's name for the locks that such a pool leaves by design. */
 export const splitPool = 'a pool acquires and releases through different nodes';
 
+/** How long a program must wait for a reply if it then leaves its connection open. */
+export const safeTimeoutMs = 1_000;
+
+/** After its links have recovered, a node may need this long to reconnect, or to elect a leader. */
+const leaderlessMs = 1_500;
+
 /**
  * The programs that use one key during one fault. They see only their own replies, and in the end
  * a rival tries to acquire the lock.
@@ -47,15 +54,14 @@ export abstract class Story<Style extends { readonly name: string }> {
 
   /** Returns whether a command for the delayed node may be late although its client waits. */
   protected mayBeOverdue(sentMs: number): boolean {
-    const { delay } = this.options;
+    const { network, delay } = this.options;
+    if (delay.kind === 'stalled link' || delay.kind === 'slow failover') {
+      const waitedMs = network.timeline.nowMs - sentMs;
+      return sentMs < delay.endMs + leaderlessMs && waitedMs + timing.tickMs > timing.lateMs;
+    }
     // A paused node can't date what it reads, so it counts from the start of its pause.
-    const wasKept = delay.kind !== 'stalled link' && sentMs < delay.endMs + settlingMs;
+    const wasKept = sentMs < delay.endMs + settlingMs;
     return wasKept && delay.endMs + settlingMs - delay.startMs > timing.lateMs;
-  }
-
-  /** Returns how long a program must wait for a reply if it then leaves its connection open. */
-  protected findSafeTimeoutMs(): number {
-    return this.options.delay.kind === 'stalled link' ? limits.leaderWaitMs + 50 : 1_000;
   }
 
   /** A node that runs, but is cut off, gives up on a command at its deadline. */
@@ -68,7 +74,10 @@ export abstract class Story<Style extends { readonly name: string }> {
   /** Sends commands on a new connection, which the balancer leads to a healthy node, and waits. */
   protected async insist(commands: readonly Command[]): Promise<Answer> {
     const { network, delay } = this.options;
-    const healthyIds = network.ids.filter((id) => id !== delay.nodeId);
+    // No node is healthy until the followers reach each other, and can begin their election.
+    const lacksLeader = delay.kind === 'slow failover' && network.timeline.nowMs >= delay.startMs;
+    if (lacksLeader) await this.sleepUntil(delay.endMs);
+    const healthyIds = network.ids.filter((id) => id !== delay.nodeId && id !== delay.lostLeaderId);
     const nodeId = healthyIds.length > 0 ? network.timeline.prng.pick(healthyIds) : delay.nodeId;
     const wire = new Wire(network, nodeId);
     const answer = await this.send(wire, commands);

@@ -179,8 +179,12 @@ test('a decoded response equals the encoded one', async () => {
   );
 });
 
-test('a late request and the answer to a roll call keep their indexes', async () => {
-  const late = [{ id: 7, sinceIndex: 2 ** 40, hasHungUp: true }];
+test('a late request and the answer to a roll call keep their indexes and dates', async () => {
+  const late = [
+    { id: 7, sinceIndex: 2 ** 40, hasHungUp: true },
+    { id: 8, sinceIndex: 1, hasHungUp: false, datedMicros: 2 ** 48 },
+  ];
+  const date = fc.option(fc.nat(), { nil: undefined });
   const answer = {
     startId: 'start',
     id: 2 ** 50,
@@ -190,8 +194,8 @@ test('a late request and the answer to a roll call keep their indexes', async ()
   const bytes = encodeRollAnswer(answer);
   expect([isRollAnswer(bytes), decodeRollAnswer(bytes)]).toEqual([true, answer]);
   await fc.assert(
-    fc.property(request, fc.nat(), fc.boolean(), (each, sinceIndex, isGone) => {
-      const late = { sinceIndex, hasHungUp: isGone && 'caller' in each.work };
+    fc.property(request, fc.nat(), fc.boolean(), date, (each, sinceIndex, isGone, datedMicros) => {
+      const late = { sinceIndex, datedMicros, hasHungUp: isGone && 'caller' in each.work };
       const body = encodeRequest({ ...each, startId: 'start', late });
       expect([isRollAnswer(body), decodeRequest(body).late]).toEqual([false, late]);
     }),

@@ -51,6 +51,9 @@ export class SmallCluster {
   /** The latest protocol version that all nodes support. */
   protocolVersion = protocolVersions.current;
 
+  /** The nodes that the others take for nodes of the last release. */
+  readonly lastReleaseIds = new Set<number>();
+
   /** The longest time to live of a lease; 0 allows any. */
   ttlMsMax = 0;
 

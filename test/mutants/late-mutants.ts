@@ -1,10 +1,13 @@
 import { noClients } from '../sim/profile.ts';
 import type { Edit, Mutant } from './mutant.ts';
+import type { Story } from './stories.ts';
 
 const pauses = 'src/policies/late/pauses.ts';
 const execution = 'src/execution/execution.ts';
 const rule = 'src/policies/late/lateness.ts';
 const holds = 'src/policies/late/holds.ts';
+const queue = 'src/routing/forward-queue.ts';
+const taken = 'src/policies/late/taken-locks.ts';
 const writes = 'src/policies/late/recent-writes.ts';
 
 /** The comparison's delayed programs find these. `seed` is known to catch the mutant. */
@@ -24,6 +27,16 @@ function simulated(name: string, breaks: string, edit: Edit): Mutant {
 /** The simulator finds these with `LateLockClient`. */
 function locked(name: string, breaks: string, edit: Edit): Mutant {
   return { name, breaks, edits: [edit], nodes: 3, catcher: 'late-locks' };
+}
+
+/** One of `lateStories` finds these. Each row has a name, a broken behaviour and an `Edit`. */
+function told(
+  story: Story,
+  ...rows: (readonly [name: string, breaks: string, file: string, from: string, to: string])[]
+): readonly Mutant[] {
+  return rows.map(([name, breaks, file, from, to]) => {
+    return { name, breaks, edits: [{ file, from, to }], catcher: 'story', story };
+  });
 }
 
 /**
@@ -94,7 +107,7 @@ export const lateMutants: readonly Mutant[] = [
     from: overdue,
     to: 'false &&',
   }),
-  compared('late-after-four-seconds', 'a pause counts only as late as a wait for a leader', 1, {
+  compared('late-after-four-seconds', 'a command is late only at its deadline', 1, {
     file: pauses,
     from: overdue,
     to: 'ageMs > limits.leaderWaitMs &&',
@@ -105,7 +118,7 @@ export const lateMutants: readonly Mutant[] = [
     2,
     {
       file: pauses,
-      from: `${overdue} this.#hasLongPauseAfter(earliestMs)`,
+      from: `${overdue} wasKept`,
       to: 'true',
     },
   ),
@@ -136,9 +149,9 @@ export const lateMutants: readonly Mutant[] = [
     from: 'turn.horizon.arrivalMsOn(this.session.acceptedMs)',
     to: 'turn.nowMs',
   }),
-  compared('endless-patience', 'all writes that a node knows at the end of a pause are older', 8, {
-    file: 'src/routing/forward-queue.ts',
-    from: 'share.earliestMs + patienceMs',
+  compared('endless-patience', 'all writes that a node knows at the end of a pause are older', 1, {
+    file: 'src/policies/late/delay.ts',
+    from: 'earliestMs + patienceMs',
     to: 'Infinity',
   }),
   simulated('conflict-ignored', 'a late command overwrites a newer write', {
@@ -212,7 +225,7 @@ export const lateMutants: readonly Mutant[] = [
   ),
   compared('late-pair-conflicts', 'a late PEXPIRE conflicts with the SETNX before it', 1, {
     file: writes,
-    from: 'this.#hidden.indexFor(stamp, late)',
+    from: 'this.#hidden.indexFor(stamp, late, isRelease)',
     to: 'stamp.index',
   }),
   compared('earlier-leader-keys', 'a new leader forgets which keys the last one has written', 1, {
@@ -331,4 +344,162 @@ export const lateMutants: readonly Mutant[] = [
     catcher: 'comparison',
     client: 'pooled reentrant',
   },
+  compared('slow-failover-ignored', 'a wait for a leader makes no command late', 1, {
+    file: pauses,
+    from: 'stalledMs > longStallMs',
+    to: 'false',
+  }),
+  ...told('a release is late after a second without a leader', [
+    'clock-not-converted',
+    "a leader reads a node's date by its own clock",
+    'src/policies/late/roll-call.ts',
+    'otherMicros + this.#offsetMicros',
+    'otherMicros',
+  ]),
+  ...told('a release is late if its own leader was cut off for a second', [
+    'deposed-leader-in-time',
+    'a deposed leader repeats an old command as a new one',
+    queue,
+    'pauses.noteStall(',
+    'void (',
+  ]),
+  ...told('a refusal does not end the wait for a leader', [
+    'refusal-is-progress',
+    "a former leader's refusal restarts the wait",
+    queue,
+    'if (isFromLeader)',
+    'if (true)',
+  ]),
+  ...told('a busy leader makes no command late', [
+    'overload-is-late',
+    'a node takes a busy leader for a lost one',
+    'src/base/limits.ts',
+    'delayNoticeMs: 200',
+    'delayNoticeMs: 1_000',
+  ]),
+  ...told('a release ignores the writes from before its client could move on', [
+    'leader-does-not-date',
+    'all writes that a node has missed count',
+    'src/execution/request-stream.ts',
+    'this.#date(request.delay);',
+    ';',
+  ]),
+  ...told(
+    'a leader of the last release gets no date, and keeps its limit',
+    [
+      'date-for-last-release',
+      'a leader of the last release gets a date',
+      queue,
+      'cluster.runsLastRelease(leaderId)',
+      'false',
+    ],
+    [
+      'limit-for-last-release',
+      'a leader without dates gets the short limit',
+      pauses,
+      'this.mayMeetLastRelease ?',
+      'false ?',
+    ],
+  ),
+  ...told(
+    'a late extension overtakes no release, unless it may be an acquisition',
+    [
+      'late-extension-overtakes',
+      'a late extension makes its release look old',
+      writes,
+      'client.isLateExtension ?',
+      'false ?',
+    ],
+    [
+      'late-extension-hidden',
+      'an older extension shortens a late one',
+      writes,
+      'isRelease ? Math.min',
+      'true ? Math.min',
+    ],
+    [
+      'late-obtain-hidden',
+      'a script that also takes a free lock counts as an extension',
+      rule,
+      "intent === 'extend'",
+      'true',
+    ],
+    [
+      'late-shortening-hidden',
+      'a shorter expiry counts as an extension',
+      rule,
+      'isKept && !isShortened(change)',
+      'isKept',
+    ],
+    [
+      'late-store-hidden',
+      'a script that also stores data counts as an extension',
+      rule,
+      'extended.length < changes.length',
+      'false',
+    ],
+  ),
+  ...told(
+    'a dropped acquisition reads that the lock was taken',
+    [
+      'taken-lock-throws',
+      'an acquisition gets LATE after a rival has held the lock',
+      taken,
+      'endIndex > sinceIndex &&',
+      'false &&',
+    ],
+    [
+      'uncommitted-release-throws',
+      "an acquisition gets LATE until the rival's release is committed",
+      taken,
+      'last !== undefined',
+      'false',
+    ],
+  ),
+  ...told(
+    'any other dropped command gets LATE',
+    ['set-get-reads-nil', 'a dropped SET NX GET reports success', taken, '|| options.get', ''],
+    [
+      'plain-set-reads-nil',
+      'a dropped SET without NX gets nil',
+      taken,
+      "options.condition !== 'NX'",
+      'false',
+    ],
+    [
+      'any-klock-reads-nil',
+      'a dropped KLOCK gets nil with any option',
+      taken,
+      'isPlain ?',
+      'true ?',
+    ],
+    [
+      'own-lease-reads-nil',
+      'an acquisition gets nil after its own lease',
+      taken,
+      'endIndex > this.#indexes.get(hashKey(owner, hash))',
+      'true',
+    ],
+    [
+      'old-lease-reads-nil',
+      'an acquisition gets nil for a lease from before its delay',
+      taken,
+      'endIndex > sinceIndex &&',
+      '',
+    ],
+    [
+      'counter-reads-nil',
+      'the start of a counter gets nil',
+      taken,
+      "kindOf(lease) !== 'lock'",
+      'false',
+    ],
+    [
+      'holder-reads-nil',
+      'a repeated KLOCK gets nil although its owner holds the lock',
+      taken,
+      'findHold(last, owner) === undefined',
+      'true',
+    ],
+  ),
 ];

@@ -1,9 +1,11 @@
 import { limits } from '../../src/base/limits.ts';
 import { FreezingCluster } from '../harness/freezing-cluster.ts';
-import { type Answer, type Client, plainReply } from '../harness/small-client.ts';
+import type { Answer, Client } from '../harness/small-client.ts';
 import { SmallCluster } from '../harness/small-cluster.ts';
 import { stateOf, take, talk, waitFor } from '../routing/wire.ts';
 import { clientStories } from '../sim/real-client/stories.ts';
+import { lateStories } from './late-stories.ts';
+import { assertReplies, assertSame } from './story-checks.ts';
 
 /**
  * Races that the simulator's seeds reach too rarely to catch a mutant within minutes. Each story
@@ -15,6 +17,7 @@ export const stories = {
   'a cancellation that a deposed leader has lost still releases the grant': loseCancellation,
   'after a snapshot, an acquisition never gets LATE for a lock that it holds': skipReceipt,
   'a node that closes a connection ends its waits with an error': closeWhilePolling,
+  ...lateStories,
   ...clientStories,
 } as const;
 
@@ -34,10 +37,10 @@ function pauseBeforeFirstTick(): void {
 
 function pauseTwice(): void {
   const acquisition = 'SET k a NX PX 60000';
-  // In contrast to a release, a late extension counts as a write.
+  // In contrast to a release, a late extension counts against an older one.
   for (const [second, rivals, replies] of [
     ['DEL k', acquisition, '1 OK'],
-    ['PEXPIRE k 90000', 'DEL k', '1 LATE'],
+    ['PEXPIRE k 90000', 'PEXPIRE k 10', '1 LATE'],
   ] as const) {
     const cluster = new FreezingCluster().lead(2).run(100);
     const [holder, rival] = [cluster.node(3).open(), cluster.node(3).open()];
@@ -107,13 +110,4 @@ function skipReceipt(): void {
     cluster.run(2_000);
     assertReplies([owner, answer], 'me UNCERTAIN');
   }
-}
-
-/** @param expected the first word of each reply */
-function assertReplies(answers: readonly Answer[], expected: string): void {
-  assertSame(answers.map((answer) => `${plainReply(answer)}`.split(' ')[0]).join(' '), expected);
-}
-
-function assertSame(actual: string | undefined, expected: string): void {
-  if (actual !== expected) throw new Error(`expected ${expected}, but got ${actual}`);
 }

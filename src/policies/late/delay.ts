@@ -7,8 +7,9 @@ import { timing } from '../../base/timing.ts';
  *
  *   the client's node   `routing/forward-queue.ts` dates each request, and `pauses.ts` marks it
  *   the link            `roll-call.ts` updates the marks of the requests that a leader has queued
- *   the leader          `lateness.ts` drops a late request if `recent-writes.ts` shows a conflict;
- *                       `policies/hooks.ts` calls both
+ *   the leader          `execution/request-stream.ts` converts the date to its own clock;
+ *                       `lateness.ts` drops a late request if `recent-writes.ts` shows a conflict,
+ *                       and `taken-locks.ts` has the reply to a dropped acquisition
  */
 
 /**
@@ -25,13 +26,18 @@ export interface LateMark {
   /** The writes up to this log index are older than the delay. */
   readonly sinceIndex: number;
   readonly hasHungUp: boolean;
+  /**
+   * `Delay.earliestMs`, by the clock with which the client's node answers roll calls. A node of
+   * 0.11.0 neither sends nor gets it.
+   */
+  readonly datedMicros?: number | undefined;
 }
 
 /**
- * While a client keeps its connection, the writes that its node knew this early in the delay count
- * as older. Suppose that a node stalls, grants a lock to a pool, and freezes. The release on
- * another connection is dated before the stall, but must not conflict with that grant. Without the
- * freeze, the release would have run after these writes too.
+ * While a client keeps its connection, the writes that were committed this early in the delay count
+ * as older, because the client can't have moved on yet. Suppose that a leader grants a lock to a
+ * pool and freezes. The release on another connection must not conflict with that grant, although
+ * its node may not have heard of it.
  *
  * With the two ticks that `SeenIndexes` adds, this must end before the client may move on.
  * Otherwise the client's next lease would count as older than its delayed release.
@@ -45,8 +51,10 @@ export class Delay {
   earliestMs = 0;
   /** The highest committed index that the client's node knew at that time. */
   sinceIndex = 0;
-  /** The same `patienceMs` later, or when the node read the request, if that was earlier. */
+  /** The highest one that this node knew `patienceMs` later. Only a late request has it. */
   patientIndex = 0;
+  /** See `LateMark`. Only the leader of a forwarded request has it. */
+  datedMicros: number | undefined = undefined;
   /** The index of an entry that follows or contains its run on this node. */
   ranIndex = 0;
 
@@ -54,9 +62,10 @@ export class Delay {
     if (this.state !== 'abandoned') this.state = hasHungUp ? 'abandoned' : 'late';
   }
 
-  adopt({ sinceIndex, hasHungUp }: LateMark): void {
+  adopt({ sinceIndex, hasHungUp, datedMicros }: LateMark): void {
     this.markLate(hasHungUp);
     this.sinceIndex = sinceIndex;
+    this.datedMicros = datedMicros;
   }
 }
 
@@ -118,5 +127,10 @@ export class SeenIndexes {
     const untilMs = earliestMs + timing.tickMs;
     if (this.#last.fromMs <= untilMs) return this.#last.index;
     return this.#samples.findLast(({ fromMs }) => fromMs <= untilMs)?.index ?? 0;
+  }
+
+  /** Returns `Delay.patientIndex` for the same request. */
+  patientIndexAt(earliestMs: number): number {
+    return this.indexAt(earliestMs + patienceMs);
   }
 }

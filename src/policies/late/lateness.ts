@@ -6,11 +6,13 @@ import { findHold } from '../../keyspace/holders.ts';
 import { changesOf, flushesOf, isShortened, type KeyChange } from '../../keyspace/key-changes.ts';
 import { isInteger, kindOf } from '../../keyspace/key-kind.ts';
 import type { Keyspace } from '../../keyspace/keyspace.ts';
-import { type ErrorReply, ownError } from '../../resp/reply.ts';
+import { type ErrorReply, ownError, type Reply } from '../../resp/reply.ts';
 import * as redisson from '../../workarounds/redisson.ts';
 import type { PolicyContext } from '../context.ts';
+import { DryRun } from '../doctor/dry-run.ts';
 import { type DelayedRequest, findLateMark } from './delay.ts';
 import type { Late, Meanwhile, RecentWrites } from './recent-writes.ts';
+import { findTakenReply } from './taken-locks.ts';
 
 /*
  * Decides which late requests the leader drops. `policies/late/pauses.ts` decides which ones are
@@ -53,7 +55,7 @@ const ORPHANED = ownError(
 );
 
 /**
- * Applies the rule to a request that has just run. Returns an error if it has to be rolled back.
+ * Applies the rule to a request that has just run. Returns a reply if it has to be rolled back.
  *
  * @param firstEffect the position of its first effect in the turn
  */
@@ -62,14 +64,14 @@ export function applyLateRule(
   context: PolicyContext,
   request: FinishedRequest,
   firstEffect: number,
-): ErrorReply | undefined {
+): Reply | undefined {
   const late = findLate(request);
   if (late === undefined || waitsForOthers(request, late)) return undefined;
   const { keyspace } = context;
   const changes = changesOf(keyspace, firstEffect);
-  const drop = (refusal: ErrorReply): ErrorReply => {
+  const drop = (refusal: ErrorReply): Reply => {
     writes.noteDropped(late, changes, openIndexOf(context));
-    return refusal;
+    return findRefusal({ writes, keyspace, late }, request, changes) ?? refusal;
   };
   if (acquiresAfterHangUp(late, changes, keyspace)) return drop(ABANDONED);
   const meanwhile = writes.during(late, openIndexOf(context));
@@ -91,7 +93,44 @@ export function noteRun(
   const index = openIndexOf(context);
   request.delay.ranIndex = index;
   if (context.keyspace.effectCount === firstEffect) return;
-  writes.noteRun({ firstEffect, index, work: request.work, late: findLate(request) });
+  const { work } = request;
+  const late = findLate(request);
+  const isLateExtension = late !== undefined && onlyExtends(context, work, firstEffect);
+  writes.noteRun({ firstEffect, index, work, late, isLateExtension });
+}
+
+/** Returns the reply to a taken lock, if the dropped request could have got it meanwhile. */
+function findRefusal(
+  { writes, keyspace, late }: { writes: RecentWrites; keyspace: Keyspace; late: Late },
+  { work, command }: FinishedRequest,
+  changes: readonly KeyChange[],
+): Reply | undefined {
+  if (work.kind !== 'command' || command === undefined) return undefined;
+  const reply = findTakenReply(command.name, work);
+  // A repeated KLOCK or a further Redlock vote has found its own lease, so it must not read nil.
+  const isFree = changes.length > 0 && changes.every(({ before }) => before === undefined);
+  if (reply === undefined || !isFree) return undefined;
+  const [, key = '', owner = ''] = work.args;
+  const acquisition = { db: work.db, key, owner, sinceIndex: late.sinceIndex };
+  return writes.ended.hadOtherOwner(keyspace.committed, acquisition) ? reply : undefined;
+}
+
+/**
+ * A watchdog's extension and the release wait on two connections of a paused node. The extension
+ * begins no lease, so the release still applies. But a script that would also take a free lock may
+ * be the next acquisition of a worker that has moved on.
+ */
+function onlyExtends(context: PolicyContext, work: Work, firstEffect: number): boolean {
+  if (work.kind !== 'command') return false;
+  const changes = changesOf(context.keyspace, firstEffect);
+  const extended = changes.flatMap((change) => {
+    const { before, after } = change;
+    const isKept = before?.type === 'string' && after?.token === before.token;
+    return isKept && !isShortened(change) ? [before] : [];
+  });
+  if (extended.length === 0 || extended.length < changes.length) return false;
+  const intents = new DryRun(context).runDry(work, extended);
+  return intents.length > 0 && intents.every((intent) => intent === 'extend');
 }
 
 /** A client that still waits in `BLPOP` or `KLOCK … WAIT` wants to follow the writes of others. */

@@ -6,8 +6,11 @@ const pauseMicros = 1_000 * timing.pauseMs;
 
 const longPauseMicros = 1_000 * timing.longPauseMs;
 
-/** A failover must cause no error, so a wait for a leader counts only near a command's deadline. */
-const longStallMs = limits.leaderWaitMs - 1_000;
+/**
+ * A leader of 0.11.0 doesn't date late requests, and reports overload only once a second. With the
+ * usual limit, it would drop many correct releases.
+ */
+const lastReleaseStallMs = limits.leaderWaitMs - 1_000;
 
 /**
  * Ends the settling during a flood of new connections. However slow the node is, it accepts at
@@ -60,6 +63,8 @@ type LongPause =
 export class Pauses {
   /** Whether requests have waited for a leader for as long as a pause. */
   isStalled = false;
+  /** Whether a node that may lead still runs 0.11.0. */
+  mayMeetLastRelease = false;
   #settling: Settling = { kind: 'settled' };
   #longPause: LongPause = { kind: 'none' };
   #longStallEndMs = Number.NEGATIVE_INFINITY;
@@ -91,11 +96,12 @@ export class Pauses {
   }
 
   /**
-   * A node without a leader doesn't read the rest of a long pipeline either, and only the commands
-   * that it has read have a deadline. So the others become late instead.
+   * To a client, a wait for a leader is a pause like any other. It also delays the rest of a long
+   * pipeline, which the node doesn't read meanwhile.
    */
   noteStall(stalledMs: number, nowMs: number): void {
     this.isStalled = stalledMs > timing.pauseMs;
+    const longStallMs = this.mayMeetLastRelease ? lastReleaseStallMs : timing.longPauseMs;
     if (stalledMs > longStallMs) this.#longStallEndMs = nowMs;
   }
 
@@ -121,8 +127,8 @@ export class Pauses {
     // Work that no client has sent, such as the end of a watch, is never late.
     if (!('caller' in request.work)) return;
     if (share.hasHungUp) return delay.markLate(true);
-    if (ageMs > timing.lateMs && this.#hasLongPauseAfter(earliestMs)) delay.markLate(false);
-    if (ageMs > limits.leaderWaitMs && earliestMs < this.#longStallEndMs) delay.markLate(false);
+    const wasKept = this.#hasLongPauseAfter(earliestMs) || earliestMs < this.#longStallEndMs;
+    if (ageMs > timing.lateMs && wasKept) delay.markLate(false);
   }
 
   #hasLongPauseAfter(ms: number): boolean {

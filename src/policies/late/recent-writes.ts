@@ -19,6 +19,7 @@ import {
   replacesHash,
   type Unlock,
 } from './holds.ts';
+import { EndedLeases } from './taken-locks.ts';
 
 /** A request that has just run on the leader. */
 interface Run {
@@ -29,6 +30,8 @@ interface Run {
   readonly work: Work;
   /** Undefined unless the request is late. */
   readonly late: Late | undefined;
+  /** Whether it is late, and has only extended leases; see `onlyExtends`. */
+  readonly isLateExtension: boolean;
 }
 
 export interface Late extends LateMark {
@@ -53,6 +56,9 @@ type Part = ByteString | typeof ALL;
 
 const ALL = 0;
 
+/** A connection that has written nothing. */
+const ANY_CLIENT = { connection: 'any' };
+
 /**
  * Knows the log index at which each key, and each element of a collection, was last written, so
  * that `policies/late/lateness.ts` can judge late requests. Every replica keeps these indexes,
@@ -63,6 +69,7 @@ const ALL = 0;
  * a full table can only drop a late request needlessly.
  */
 export class RecentWrites {
+  readonly ended: EndedLeases;
   readonly #removals: IndexTable;
   readonly #parts: IndexTable;
   /** By key and connection. Only a leader that has dropped a request needs this table. */
@@ -82,6 +89,7 @@ export class RecentWrites {
     this.#capacity = limits.recentWriteCount / partitionCount;
     this.#removals = new IndexTable(this.#capacity);
     this.#parts = new IndexTable(this.#capacity);
+    this.ended = new EndedLeases(this.#capacity);
     this.#keyspace = keyspace;
     this.restart(keyspace, appliedIndex);
   }
@@ -102,11 +110,15 @@ export class RecentWrites {
   during(late: Late, openIndex: number): Meanwhile {
     const isNewer = (index: number): boolean =>
       Math.max(index, this.#unknownIndex) > late.sinceIndex;
-    const wrote = (stamp: Stamp): boolean => isNewer(this.#hidden.indexFor(stamp, late));
+    const wrote = (stamp: Stamp, isRelease = false): boolean =>
+      isNewer(this.#hidden.indexFor(stamp, late, isRelease));
     const flushed = ({ db }: KeyChange): boolean => wrote(this.#flushStamp(db));
     return {
       wroteAnyKey: () => wrote(this.#anyStamp()),
-      wroteKey: (change) => flushed(change) || wrote(this.#keyStamp(change, openIndex)),
+      wroteKey: (change) => {
+        const isRelease = change.after === undefined || change.intent === 'partial-release';
+        return flushed(change) || wrote(this.#keyStamp(change, openIndex), isRelease);
+      },
       wroteElement: (change, names) => {
         if (flushed(change)) return true;
         // The key's index is exact, whereas the table of parts forgets.
@@ -180,12 +192,12 @@ export class RecentWrites {
   }
 
   #updateHidden(run: Run): void {
-    const { firstEffect, index, late } = run;
+    const { firstEffect, index, late, isLateExtension } = run;
     const changes = changesOf(this.#keyspace, firstEffect);
     const writerOf = (written: readonly KeyChange[]): Writer | undefined => {
       const isHarmless = overtakesNoOther(late, written);
       if (late === undefined && !isHarmless) return undefined;
-      return { connection: late?.connection ?? '', isHarmless };
+      return { connection: late?.connection ?? '', isHarmless, isLateExtension };
     };
     for (const db of flushesOf(this.#keyspace, firstEffect)) {
       this.#hidden.note(this.#flushStamp(db), late && writerOf([]));
@@ -250,7 +262,7 @@ export class RecentWrites {
   }
 }
 
-interface Writer extends Pick<Late, 'connection'> {
+interface Writer extends Pick<Late, 'connection'>, Pick<Run, 'isLateExtension'> {
   /** Whether no holder relies on the write; see `overtakesNoOther`. */
   readonly isHarmless: boolean;
 }
@@ -266,11 +278,14 @@ interface Earlier {
   readonly own?: { readonly connection: string; readonly index: number };
   /** For all other connections: the index before the harmless writes, if these were the last. */
   readonly index?: number;
+  /** For releases: the index before the late extensions, if no write that counts follows. */
+  readonly releaseIndex?: number | undefined;
 }
 
 /**
  * Hides the writes of a late request from the late requests that follow it on its connection, as
- * `PEXPIRE` follows `SETNX`. Harmless writes are hidden from all late requests.
+ * `PEXPIRE` follows `SETNX`. Harmless writes are hidden from all late requests. Late extensions are
+ * hidden only from releases, because an older extension could still shorten the lease.
  *
  * Only the leader knows these writes, and it keeps only the latest ones.
  */
@@ -285,9 +300,10 @@ class HiddenWrites {
   }
 
   /** Returns the index of the last write that counts against this client's request. */
-  indexFor(stamp: Stamp, client: Pick<Late, 'connection'>): number {
-    const { own, index = stamp.index } = this.#find(stamp) ?? {};
-    return own?.connection === client.connection ? own.index : index;
+  indexFor(stamp: Stamp, client: Pick<Late, 'connection'>, isRelease = false): number {
+    const { own, index = stamp.index, releaseIndex = index } = this.#find(stamp) ?? {};
+    const ownIndex = own?.connection === client.connection ? own.index : index;
+    return isRelease ? Math.min(ownIndex, releaseIndex) : ownIndex;
   }
 
   /**
@@ -302,7 +318,10 @@ class HiddenWrites {
     }
     const earlier: Earlier = client.isHarmless
       ? { index: stamp.index, ...this.#find(stamp) }
-      : { own: { connection: client.connection, index: this.indexFor(stamp, client) } };
+      : {
+          own: { connection: client.connection, index: this.indexFor(stamp, client) },
+          releaseIndex: client.isLateExtension ? this.indexFor(stamp, ANY_CLIENT, true) : undefined,
+        };
     if (this.#recent.size >= limits.lateWriteCountMax) {
       this.#old = this.#recent;
       this.#recent = new Map();

@@ -59,6 +59,11 @@ export class RollCall {
     return nowMicros - this.#answeredMicros <= this.#trustedMicros;
   }
 
+  /** Returns the earliest time on this node's clock at which the other clock showed this time. */
+  toOwnMicros(otherMicros: number): number {
+    return otherMicros + this.#offsetMicros;
+  }
+
   /** Returns the id of the call to send now, if any. A call is repeated, because links break. */
   takeDue(nowMicros: number): number | undefined {
     const lastMicros = this.#open?.sentMicros ?? this.#answeredMicros;

@@ -60,9 +60,9 @@ describe.each(Object.keys(faults))('after %s', (fault) => {
     expect(replies).not.toEqual(['waits']);
   });
 
-  test('a client that waits gets LATE only from a node that has paused', () => {
+  test('a client that waits gets LATE too', () => {
     const steps = { before: [setNx], delayed: ['DEL k'], meanwhile: ['SET k b'], hangsUp: false };
-    expect(delay(fault, steps).replies).toEqual([fault.includes('frozen') ? LATE : 1]);
+    expect(delay(fault, steps).replies).toEqual([LATE]);
   });
 
   test('a transaction changes nothing at all', () => {
@@ -281,7 +281,7 @@ test('a command that has timed out on a stalled link no longer runs', () => {
   expect([plainReply(answer), ask('GET k')]).toEqual([expect.stringMatching(/^UNCERTAIN/), 'a']);
 });
 
-test('the end of a long pipeline is late after four seconds without a leader', () => {
+test('the end of a long pipeline is late after a wait for a leader', () => {
   const { cluster, ask } = start();
   const client = cluster.node(3).open();
   cluster.isolate(3);

@@ -103,6 +103,7 @@ const rows: Record<string, Record<string, Story>> = {
     'SET NX takes no lock that has expired': {
       ...refused(setNx),
       before: ['SET k b PX 200'],
+      replies: [null],
       ms: 3_000,
     },
     'KLOCK takes no first permit': refused('KLOCK k a 60000 LIMIT 2'),
@@ -482,6 +483,23 @@ const rows: Record<string, Record<string, Story>> = {
       delayedToo: ['DEL k'],
       replies: [1, 1],
       leaves: free,
+    },
+    'a release follows an extension on another connection': {
+      ...waits,
+      before: [setNx],
+      delayed: ['PEXPIRE k 90000'],
+      delayedToo: ['DEL k'],
+      replies: [1, 1],
+      leaves: free,
+    },
+    'an extension hides no write that ran in time': {
+      ...waits,
+      before: ['SET k b PX 60000'],
+      delayed: ['PEXPIRE k 90000'],
+      delayedToo: ['DEL k'],
+      meanwhile: ['SET k a PX 60000'],
+      replies: [OVERTAKEN, OVERTAKEN],
+      leaves: held,
     },
     'a removal hides no write that ran in time': {
       ...waits,

@@ -10,7 +10,7 @@ test.each([
   { turnMs: 110, client: 'one connection', reply: 1 },
   { turnMs: 110, client: 'a pool', reply: 1 },
   { turnMs: 700, client: 'a pool', reply: 1 },
-  { turnMs: 1_000, client: 'a pool', reply: LATE },
+  { turnMs: 1_000, client: 'a pool', reply: 1 },
   { turnMs: 110, client: 'a pool that hangs up', reply: LATE },
 ])('a node grants a lock to $client in a turn of $turnMs ms, and freezes', (row) => {
   const { cluster } = start();

@@ -9,7 +9,7 @@ import { LATE, setNx, start } from './delays.ts';
 describe.each(['clients', 'peers'])('a paused node that first reads its %s', (first) => {
   test.each([
     { pauseMs: 650, reply: 1, holder: null },
-    { pauseMs: 900, reply: LATE, holder: 'a' },
+    { pauseMs: 950, reply: LATE, holder: 'a' },
     { pauseMs: 1_000, reply: LATE, holder: 'a' },
     { pauseMs: 3_000, reply: LATE, holder: 'a' },
   ])('leaves the holder $holder after $pauseMs ms', ({ pauseMs, reply, holder }) => {
@@ -71,14 +71,14 @@ test('a release that arrives after a pause is late if the settling keeps it for 
   expect([released && plainReply(released), ask('GET k')]).toEqual([LATE, 'a']);
 });
 
-test('a node that has no leader for 3.5 s gives no error, even just after a pause', () => {
+test('a node that has no leader for 0.7 s gives no error, even just after a pause', () => {
   const { cluster, ask } = start();
   const client = cluster.node(3).open();
   cluster.run(100).freeze(3);
   cluster.run(2_000).resume(3, () => undefined);
   cluster.run(500).isolate(3);
   const released = client.say('DEL k');
-  cluster.run(3_500);
+  cluster.run(700);
   expect(ask(setNx)).toBe('OK');
   cluster.heal();
   cluster.run(1_000);

@@ -156,6 +156,7 @@ export const generalInvariants = [
   'a late unlock applies while its thread has an older hold',
   'a client that hung up gets no free lock',
   'a client that waits gets no early LATE',
+  'an acquisition reads nil only if the lock was held',
   'a counter never gets LATE',
   'a counter keeps its expiry',
 

@@ -100,11 +100,12 @@ function start() {
   return { checker, send, partition, follower, leader, observe, commit };
 }
 
-/** Runs a write that was sent at 0 ms after one that was sent at 600 ms. */
+/** Runs a write that was sent at 0 ms after one that was sent at 600 ms, or after a timeout. */
 function overtake(times: Omit<Times, 'sentMs'>, ranMs: number, passMs?: readonly [number, number]) {
   const { send } = start();
   const old = send({ sentMs: 0, ...times });
-  send({ sentMs: 600 }).run(601);
+  const sentMs = ranMs > 1_000 ? 1_000 : 600;
+  send({ sentMs }).run(sentMs + 1);
   if (passMs !== undefined) old.pass(...passMs);
   old.run(ranMs);
 }
@@ -131,14 +132,14 @@ describe('LateChecker', () => {
     ['its client hung up before its node passed it on', [{ hungUpMs: 500 }, 902, [900, 901]]],
     ['its client hung up while a link stalled', [{ hungUpMs: 500 }, 901, [1, 900]]],
     ['its node was paused for 1.2 s', [{ pauseMs: [0, 1_200] }, 1_200]],
-    ['the leader was paused for five seconds', [{}, 5_000, [1, 5_000]]],
+    ['the leader was paused for 1.2 s', [{}, 1_200, [1, 1_200]]],
   ])('negative control: rejects an overtaken write if %s', (_, args) => {
     expect(() => overtake(...args)).toThrow(overwrites);
   });
 
   test.each<[string, Parameters<typeof overtake>]>([
     ['its client waits during a pause of 800 ms', [{ pauseMs: [0, 800] }, 800]],
-    ['its client waits while the leader is paused for three seconds', [{}, 3_000, [1, 3_000]]],
+    ['its client waits while the leader is paused for 800 ms', [{}, 800, [1, 800]]],
     ['its client hung up after a healthy link had taken it', [{ hungUpMs: 500 }, 900, [1, 2]]],
     ['a stall ended while the last roll call was recent', [{ hungUpMs: 690 }, 701, [300, 700]]],
     ['its client hung up after it ran', [{ hungUpMs: 801, pauseMs: [0, 800] }, 800]],
@@ -265,7 +266,7 @@ describe('LateChecker', () => {
     expect(runAt(1_000)).toThrow('gets no free lock');
   });
 
-  test('a client that waits may overwrite what its node saw in the first second', () => {
+  test('a client that waits may overwrite the writes of the first second', () => {
     const runAfter = (rivalMs: number, times: Omit<Times, 'sentMs'>) => () => {
       const { send } = start();
       const old = send({ sentMs: 0, ...times });
@@ -273,7 +274,7 @@ describe('LateChecker', () => {
       old.run(7_000);
     };
     expect(runAfter(600, { pauseMs: [700, 7_000] })).not.toThrow();
-    expect(runAfter(600, { pauseMs: [500, 7_000] })).toThrow(overwrites);
+    expect(runAfter(600, { pauseMs: [500, 7_000] })).not.toThrow();
     expect(runAfter(600, { pauseMs: [700, 7_000], hungUpMs: 5_000 })).toThrow(overwrites);
     expect(runAfter(1_300, { pauseMs: [1_500, 7_000] })).toThrow(overwrites);
   });
@@ -289,19 +290,18 @@ describe('LateChecker', () => {
     expect(() => flush(6_000).reply(6_001, reply)).toThrow(waits);
   });
 
-  test('a client that waits may get LATE only after 4 s, or 0.9 s with a long pause', () => {
+  test('a client that waits may get LATE only after 0.9 s', () => {
     const { send, follower } = start();
     follower.lags = true;
     send({ sentMs: 0 }).run(1);
     expect(() => send({ sentMs: 4_900, pauseMs: [0, 5_000] }).reply(5_100)).not.toThrow();
     expect(() => send({ sentMs: 0, pauseMs: [0, 800] }).reply(950)).not.toThrow();
     expect(() => send({ sentMs: 0, pauseMs: [0, 650] }).reply(750)).toThrow(waits);
-    expect(() => send({ sentMs: 0, pauseMs: [0, 400] }).reply(3_100)).toThrow(waits);
     expect(() => send({ sentMs: 6_000, pauseMs: [0, 5_000] }).reply(6_001)).toThrow(waits);
-    expect(() => send({ sentMs: 0 }).reply(3_800)).toThrow(waits);
-    expect(() => send({ sentMs: 0 }).reply(4_100)).not.toThrow();
-    expect(() => send({ sentMs: 2_000, unreadMs: [100, 2_000] }).reply(3_900)).toThrow(waits);
-    expect(() => send({ sentMs: 2_000, unreadMs: [100, 2_000] }).reply(4_200)).not.toThrow();
+    expect(() => send({ sentMs: 0 }).reply(750)).toThrow(waits);
+    expect(() => send({ sentMs: 0 }).reply(950)).not.toThrow();
+    expect(() => send({ sentMs: 500, unreadMs: [100, 500] }).reply(850)).toThrow(waits);
+    expect(() => send({ sentMs: 500, unreadMs: [100, 500] }).reply(1_050)).not.toThrow();
   });
 });
 
@@ -325,7 +325,7 @@ function holdAndPause(acquisition: WriteKind, own: Partial<LateWrite> = {}, hold
     /** Uses another connection to the paused node. */
     alsoDelayed: (kind: WriteKind) => send({ ...paused, sentMs: 1_100 }, { ...own, kind }),
     meanwhile: (kind: WriteKind, token: number | 'removed', count = 1) =>
-      send({ sentMs: 2_000 }, { ...own, kind }).run(2_001, token, count),
+      send({ sentMs: 2_100 }, { ...own, kind }).run(2_101, token, count),
   };
 }
 
@@ -456,6 +456,15 @@ describe('LateChecker with locks', () => {
     alsoDelayed('del').run(6_000, 'removed');
     expect(() => delayed('setnx').reply(6_000)).toThrow('a late removal overtakes no other');
     expect(() => delayed('setnx').run(6_000, 2)).not.toThrow();
+  });
+
+  test('negative control: an acquisition may read nil only if the lock was held meanwhile', () => {
+    const { delayed, meanwhile } = holdAndPause('del');
+    const { send } = start();
+    expect(() => send({ sentMs: 0 }, { kind: 'setnx' }).reply(1_000, NULL)).toThrow('reads nil');
+    meanwhile('setnx', 2);
+    meanwhile('del', 'removed');
+    expect(() => delayed('setnx').reply(6_000, NULL)).not.toThrow();
   });
 
   test('negative control: a removal in time still overtakes a late write', () => {

@@ -1,4 +1,3 @@
-import { limits } from '../../../src/base/limits.ts';
 import { timing } from '../../../src/base/timing.ts';
 import type { AppliedEffect } from '../../../src/keyspace/effect.ts';
 import type { Lease } from '../../../src/keyspace/lease.ts';
@@ -103,7 +102,6 @@ interface PartitionCounts {
 }
 
 const pauseMicros = 1_000 * timing.pauseMs;
-const deadlineMicros = 1_000 * limits.leaderWaitMs;
 const lateMicros = 1_000 * timing.lateMs;
 /** Covers the length of a turn, in which a node doesn't read its sockets. */
 const turnMicros = 5_000;
@@ -239,6 +237,7 @@ export class LateChecker {
     if (reply.kind !== 'error') {
       const { run, connection } = sent;
       if (run) this.#acknowledged.set(connection, run);
+      if (reply.kind === 'null' && needsFreeLock(sent.write)) this.#checkRefused(sent);
       const isTrue = (run !== undefined) === (reply.kind !== 'null');
       return check(isTrue, 'an acknowledged command ran', () => nameOf(sent));
     }
@@ -328,6 +327,14 @@ export class LateChecker {
     history.push(run);
     if (run.token === undefined) this.leftLocks.delete(key);
     else if (hasHungUp && needsFreeLock(write)) this.leftLocks.add(key);
+  }
+
+  /** Checks that nil is true, also for a dropped acquisition. Each write has its own owner. */
+  #checkRefused(sent: Sent): void {
+    const history = this.#historyOf(sent);
+    const { newer } = compare(sent.write, history, this.#findKnownIndex(sent));
+    const wasHeld = history.slice(-1 - newer.length).some(({ token }) => token !== undefined);
+    check(wasHeld, 'an acquisition reads nil only if the lock was held', () => nameOf(sent));
   }
 
   /** Checks that a write has got `LATE` for a reason, and counts the lock that it leaves. */
@@ -427,14 +434,8 @@ export class LateChecker {
   /** Returns whether a node may regard a request as late although its client waits. */
   #mayBeOverdue(journey: Journey, nowMicros: number): boolean {
     const { tickMs, drift } = this.#options.profile;
-    const mayExceed = (micros: number, limitMicros: number): boolean =>
-      (micros + 1_000 * tickMs) * (1 + drift) + 10 * turnMicros > limitMicros;
-    const dateMicros = this.#findEarliestDate(journey);
-    const wasPaused = journey.pauses.some(
-      ({ fromMicros, untilMicros }) =>
-        untilMicros > dateMicros && mayExceed(untilMicros - fromMicros, 1_000 * timing.longPauseMs),
-    );
-    return mayExceed(nowMicros - dateMicros, wasPaused ? lateMicros : deadlineMicros);
+    const ageMicros = nowMicros - this.#findEarliestDate(journey);
+    return (ageMicros + 1_000 * tickMs) * (1 + drift) + 10 * turnMicros > lateMicros;
   }
 
   /**
@@ -447,17 +448,17 @@ export class LateChecker {
   }
 
   /**
-   * Returns until when a node may take the writes that it sees for older than a request's delay:
-   * for two ticks, and for `patienceMs` more while the client waits. It sees none during a pause.
+   * Returns until when the committed writes may count as older than a request's delay. While its
+   * client waits, the leader allows `patienceMs` and two ticks, by the clocks of two nodes. After a
+   * hang-up, only the client's node allows two ticks, and it sees no writes during a pause.
    */
   #findPatienceEnd(sent: Sent, lateness: Lateness | undefined, ranAtMicros: number): number {
     const { tickMs, drift } = this.#options.profile;
     const { arrivesAtMicros, pauses } = sent.journey;
     const graceMs = tickMs + 2 * timing.tickMs + (lateness === 'hang-up' ? 0 : patienceMs);
-    const endMicros = Math.min(
-      arrivesAtMicros + (1_000 * graceMs) / (1 - drift),
-      sent.passes[0]?.sentAtMicros ?? ranAtMicros,
-    );
+    const graceEndMicros = arrivesAtMicros + (1_000 * graceMs) / (1 - drift);
+    if (lateness !== 'hang-up') return graceEndMicros + 2 * drift * (ranAtMicros - arrivesAtMicros);
+    const endMicros = Math.min(graceEndMicros, sent.passes[0]?.sentAtMicros ?? ranAtMicros);
     const pause = pauses.find(({ untilMicros }) => untilMicros > endMicros);
     return Math.min(endMicros, pause?.fromMicros ?? endMicros);
   }
@@ -475,7 +476,8 @@ export class LateChecker {
     // A link that stalls in one direction still brings the next roll call, and the leader trusts
     // the answer to that call for as long as a pause.
     const trustedMicros = pauseMicros + 1_000 * profile.tickMs * timing.heartbeatTicks;
-    const isStalled = exceeds(linkMicros - 2 * profile.network.delayMicrosMax, trustedMicros);
+    const stalledMicros = linkMicros - 2 * profile.network.delayMicrosMax;
+    const isStalled = exceeds(stalledMicros, trustedMicros);
     // A node can't call back a request that it has passed on over a healthy link.
     const judgedAtMicros = (isStalled ? pass?.readAtMicros : pass?.sentAtMicros) ?? ranAtMicros;
     const keptMicros = pauses
@@ -490,7 +492,10 @@ export class LateChecker {
     const hasHungUp = hungUpAtMicros + turnMicros <= judgedAtMicros;
     if (hasHungUp && (isDelayed || isStalled)) return 'hang-up';
     const wasPaused = keptMicros.some((kept) => exceeds(kept, lateMicros));
-    return wasPaused || exceeds(linkMicros, deadlineMicros) ? 'long pause' : undefined;
+    // A node that is paused too can't tell for how long its link has stalled.
+    const isAwake = pauses.every(({ untilMicros }) => untilMicros <= arrivesAtMicros);
+    const hadNoLeader = isAwake && exceeds(stalledMicros, lateMicros);
+    return wasPaused || hadNoLeader ? 'long pause' : undefined;
   }
 
   /** Returns the arrival of a request, or the start of the pauses in a row that have kept it. */

@@ -60,7 +60,8 @@ export class LateClient {
       first.disconnect();
       this.#busy.delete(first);
     });
-    scheduler.after(prng.below(600_000), () => {
+    // A client that waits moves on only after a timeout of a second.
+    scheduler.after((ending === 'waits' ? 1_000_000 : 0) + prng.below(600_000), () => {
       if (this.#busy.has(this.#second)) return;
       this.#second.disconnect();
       if (this.#second.connect()) this.#write(this.#second, kinds);

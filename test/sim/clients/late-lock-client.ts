@@ -42,6 +42,8 @@ const plots: readonly Plot[] = [
   // A reader begins a new hold.
   { before: [a('enter'), b('enter')], first: [a('unlock')], meanwhile: [a('unlock'), a('enter')] },
   { before: [a('enter')], first: [a('unlock')], meanwhile: [a('enter')] },
+  // A rival has its turn while the acquisition waits.
+  { first: ['setnx'], meanwhile: ['klock', 'del'] },
   // The key is free.
   { first: ['setnx'], second: ['setnx'] },
   { first: ['klock'] },
@@ -130,8 +132,9 @@ export class LateLockClient {
       if (hasTimeouts) this.#hangUpLater(second);
     });
     if (!elsewhere.connect()) return;
-    // A node may take the writes of the first two ticks for older than the delay.
-    this.#afterOnSocket(elsewhere, prng.between(150_000, 600_000), () => {
+    // Writes count after two ticks if the client hangs up, and after a second if it waits.
+    const fromMicros = hasTimeouts && prng.oneIn(2) ? 150_000 : 1_000_000;
+    this.#afterOnSocket(elsewhere, fromMicros + prng.below(450_000), () => {
       this.#write(elsewhere, writesOf(races, 'meanwhile'));
     });
   }
