@@ -43,7 +43,10 @@ export async function runRecovery(seed: number): Promise<void> {
   const copyCount = start === 'all copies' ? nodes.length : (nodes.length + 1) / 2;
   if (start !== 'start over') {
     await askAsHolders(cluster, 'acquire');
-    await startFromCopies(cluster, nodes.slice(-copyCount));
+    // An original that stays the leader has every lease, and needs no period.
+    const { leader } = cluster;
+    const others = nodes.filter((node) => node !== leader);
+    await startFromCopies(cluster, [...others, leader].slice(-copyCount));
     await askAsHolders(cluster, 'extend');
     await askAsHolders(cluster, 'release');
   }
@@ -141,12 +144,14 @@ class Requests {
   readonly #cluster: QuietCluster;
   readonly #prng: Prng;
   readonly #sinceMs: number;
-  #lateMsMax = slackMs;
+  #lateMsMax: number;
 
   constructor(cluster: QuietCluster, prng: Prng, sinceMs: number) {
     this.#cluster = cluster;
     this.#prng = prng;
     this.#sinceMs = sinceMs;
+    // The period has begun at some time between the recovery and now.
+    this.#lateMsMax = this.#elapsedMs + slackMs;
   }
 
   get #elapsedMs(): number {
