@@ -46,6 +46,11 @@ export class SortedList<Item> implements Iterable<Item> {
     this.#start = 0;
   }
 
+  /** Returns the number of smaller items. */
+  rankOf(item: Item): number {
+    return this.#positionOf(item) - this.#start;
+  }
+
   *[Symbol.iterator](): Iterator<Item> {
     for (let at = this.#start; at < this.#items.length; at += 1) {
       const item = this.#items[at];

@@ -67,6 +67,18 @@ export const timing = {
   clockJitterMs: 20,
   /** A measurement of a peer's clock counts for this long. */
   clockSampleMs: 5_000,
+  /** A waiter with `QUEUE` has this long to claim its turn (`execution/places.ts`). */
+  offerMs: 2_000,
+  /** The lease of such an offer, which ends it if the leader fails. */
+  offerLeaseMs: 3_000,
+  /** A place lapses this long after its repetition was due. */
+  placeGraceMs: 3_000,
+  /**
+   * A waiter repeats its command after `stepMs` for each rank, and after `ms` at the latest. Both
+   * grow by `msPerWait` in a crowded partition, up to `msMax`.
+   */
+  notifiedPace: { stepMs: 250, ms: 5_000, msPerWait: 1, msMax: 30_000 },
+  pollingPace: { stepMs: 5, ms: 1_000, msPerWait: 0.5, msMax: 1_000 },
   /** Interval at which a node creates the file `original` again (`recovery/folder-mark.ts`). */
   markRenewalMs: 5_000,
 } as const;

@@ -2,6 +2,7 @@ import type { ByteString } from '../base/byte-string.ts';
 import { Glob } from '../base/glob.ts';
 import { limits } from '../base/limits.ts';
 import type { Meter } from '../base/meter.ts';
+import { isWakeChannel, WAKE_ALL } from '../base/wake-channel.ts';
 import type { ChannelScope, ServerPort, SessionPort } from '../commands/context.ts';
 import { bulk, type Reply } from '../resp/reply.ts';
 import { Job, type Steps } from '../scheduler/job.ts';
@@ -116,7 +117,7 @@ export class Subscriptions implements SubscriptionsPort {
     meter?: Meter,
     scope: ChannelScope = 'global',
   ): readonly ByteString[] {
-    const channels = [...this.#byChannel[scope].keys()];
+    const channels = [...this.#byChannel[scope].keys()].filter((name) => !isWakeChannel(name));
     if (pattern === undefined) return channels;
     const glob = new Glob(pattern, { meter });
     return channels.filter((channel) => glob.matches(channel, meter));
@@ -132,7 +133,7 @@ export class Subscriptions implements SubscriptionsPort {
 
   receiverCount(channel: ByteString, meter?: Meter): number {
     let count = this.subscriberCount(channel);
-    for (const subscribers of this.#byPattern.values()) {
+    for (const subscribers of this.#patternsOf('global', channel).values()) {
       if (subscribers.glob.matches(channel, meter)) count += subscribers.size;
     }
     return count;
@@ -140,7 +141,7 @@ export class Subscriptions implements SubscriptionsPort {
 
   /** Sends a committed message to all subscribers, once per matching subscription. */
   deliver(channel: ByteString, message: ByteString, scope: ChannelScope = 'global'): void {
-    if (this.#byChannel[scope].size + this.#patternsOf(scope).size === 0) return;
+    if (this.#byChannel[scope].size + this.#patternsOf(scope, channel).size === 0) return;
     const bytes = channel.length + message.length + messageOverheadBytes;
     if (this.#messageBytes + bytes > limits.deliveryBytesMax) return this.#drop(channel, scope);
     this.#messageBytes += bytes;
@@ -148,11 +149,19 @@ export class Subscriptions implements SubscriptionsPort {
     this.#delivery.start();
   }
 
+  /** Asks the listeners of `KLOCK … NOTIFY` to repeat their waits, which a new leader lacks. */
+  wakeAll(): void {
+    for (const channel of this.#byChannel.global.keys()) {
+      if (isWakeChannel(channel)) this.deliver(channel, WAKE_ALL);
+    }
+  }
+
   /** There is no time to match the patterns, so all of their subscribers count as receivers. */
   #drop(channel: ByteString, scope: ChannelScope): void {
     const sessions = this.#byChannel[scope].get(channel);
     if (sessions !== undefined) this.#options.onDropped(sessions);
-    if (this.#patternsOf(scope).size > 0) this.#options.onDropped(this.#patternSubscribers);
+    if (this.#patternsOf(scope, channel).size > 0)
+      this.#options.onDropped(this.#patternSubscribers);
   }
 
   /** Takes a step for each subscriber and each pattern. */
@@ -163,7 +172,7 @@ export class Subscriptions implements SubscriptionsPort {
       if (sessions !== undefined) {
         yield* this.#pushToAll(sessions, [MESSAGES[scope], bulk(channel), bulk(message)], bytes);
       }
-      for (const [pattern, subscribers] of currentOf(this.#patternsOf(scope))) {
+      for (const [pattern, subscribers] of currentOf(this.#patternsOf(scope, channel))) {
         yield 0;
         if (!subscribers.glob.matches(channel)) continue;
         const items = [PATTERN_MESSAGE, bulk(pattern), bulk(channel), bulk(message)];
@@ -181,8 +190,12 @@ export class Subscriptions implements SubscriptionsPort {
     }
   }
 
-  #patternsOf(scope: ChannelScope): ReadonlyMap<ByteString, PatternSubscribers> {
-    return scope === 'global' ? this.#byPattern : NO_PATTERNS;
+  #patternsOf(
+    scope: ChannelScope,
+    channel: ByteString,
+  ): ReadonlyMap<ByteString, PatternSubscribers> {
+    const mayMatch = scope === 'global' && this.#byPattern.size > 0 && !isWakeChannel(channel);
+    return mayMatch ? this.#byPattern : NO_PATTERNS;
   }
 
   #count(session: SessionPort, nameBytes: number, otherBytes: number): void {
@@ -211,7 +224,7 @@ class PatternSubscribers extends Set<SessionPort> {
   }
 }
 
-/** Patterns don't match shard channels. */
+/** Patterns match neither shard channels nor wake-up channels, whose messages contain owners. */
 const NO_PATTERNS: ReadonlyMap<ByteString, PatternSubscribers> = new Map();
 
 /** Memory that a message takes in addition to its channel and text. */

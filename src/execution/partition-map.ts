@@ -9,25 +9,25 @@ import {
   type PartitionCommand,
 } from '../commands/command.ts';
 import type { Caller, Counted, KeyContext, ServerPort, WaitedKey } from '../commands/context.ts';
+import { findLockCall } from '../commands/locks/locks.ts';
 import type { Keyspace } from '../keyspace/keyspace.ts';
 import { partitionOfSlot, slotOf } from '../keyspace/slot.ts';
 import type { Partition } from '../partition/partition.ts';
 import type { Policies, PolicyHost } from '../policies/hooks.ts';
 import { nodeOf } from '../raft/types.ts';
+import { type ErrorReply, ownError } from '../resp/reply.ts';
 import type { PeerPort } from './forwarding-protocol.ts';
+import { type PlaceRoom, Places } from './places.ts';
 import { Pollers } from './pollers.ts';
+import type { Request } from './request.ts';
 import { type WaitingRequest, WaitQueue } from './wait-queue.ts';
-
-export function isPartitionCommand(command: Command | undefined): command is PartitionCommand {
-  return command !== undefined && command.runs !== 'session' && command.runs !== 'container';
-}
 
 export interface ContextOptions {
   readonly server: PolicyHost;
   readonly commands: CommandTable;
   /** The wall clock in ms since 1970 at the time of the turn. */
   readonly wallMs: () => number;
-  readonly cluster: Pick<PeerPort, 'isReachable'>;
+  readonly cluster: Pick<PeerPort, 'isReachable' | 'lastReleaseId'>;
 }
 
 /**
@@ -41,6 +41,7 @@ export class PartitionMap {
   readonly meta: PartitionContext;
   /** The data partitions, in the order of their slots. */
   readonly data: readonly PartitionContext[];
+  readonly placeRoom: PlaceRoom = { count: 0, bytes: 0 };
   readonly #cluster: ContextOptions['cluster'];
   #unreachableCount = 0;
 
@@ -65,6 +66,14 @@ export class PartitionMap {
 
   noteFailover(): void {
     for (const { partition, policies } of this.data) if (partition.ready) policies.nodeFailed();
+  }
+
+  /** A leader of 0.11.0 would refuse `FINAL`, and so leave the locks of such a call behind. */
+  refuseQueue(request: Request): ErrorReply | undefined {
+    const nodeId = this.#cluster.lastReleaseId;
+    if (nodeId === undefined || findLockCall(request)?.isQueued !== true) return undefined;
+    const what = `QUEUE needs Fencepost 0.12.0 on every node, but node ${nodeId} runs 0.11.0`;
+    return ownError('unsupported', `ERR ${what}; finish the upgrade, or use WAIT`);
   }
 
   get(id: number): PartitionContext {
@@ -100,6 +109,7 @@ export class PartitionContext implements KeyContext {
   readonly partition: Partition;
   readonly policies: Policies;
   readonly queue: WaitQueue;
+  readonly places: Places;
   readonly pollers: Pollers = new Pollers(this);
   /** The run of the current request. */
   readonly attempt: Attempt = new Attempt(this);
@@ -125,6 +135,7 @@ export class PartitionContext implements KeyContext {
   ) {
     this.partition = partition;
     this.queue = new WaitQueue(partition, this.pollers);
+    this.places = new Places(this, map.placeRoom);
     this.server = server;
     this.meter = server.timeLimit;
     this.commands = commands;

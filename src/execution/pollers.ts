@@ -2,6 +2,7 @@ import type { ByteString } from '../base/byte-string.ts';
 import { limits } from '../base/limits.ts';
 import { keysOf, purposeOf } from '../commands/command.ts';
 import { commandsOf } from '../commands/connection/work.ts';
+import { findLockCall } from '../commands/locks/locks.ts';
 import type { PartitionContext } from './partition-map.ts';
 import { PolledLock } from './polled-lock.ts';
 import type { Request } from './request.ts';
@@ -78,7 +79,8 @@ export class Pollers {
   isLastTry(request: Request, queue: KeyQueue | undefined): boolean {
     const owner = findOwner(request);
     if (owner === undefined || request.mayWait) return false;
-    return this.#timedOut.has(owner) || queue?.byOwner.get(owner) !== undefined;
+    const hasWaited = this.#timedOut.has(owner) || queue?.byOwner.get(owner) !== undefined;
+    return hasWaited && findLockCall(request)?.isQueued !== true;
   }
 
   /** Called when a waiter has got its locks. */

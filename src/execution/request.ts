@@ -1,5 +1,5 @@
 import { AssertionError, assert } from '../base/errors.ts';
-import type { CommandTable, PartitionCommand } from '../commands/command.ts';
+import type { Command, CommandTable, PartitionCommand } from '../commands/command.ts';
 import { bytesOfWork, NEW_TICKET, type Ticket, type Work } from '../commands/connection/work.ts';
 import type { FailedCall } from '../commands/context.ts';
 import type { ReceiptOrder } from '../partition/receipts.ts';
@@ -7,7 +7,6 @@ import type { Loss, Waiter } from '../partition/waiter.ts';
 import { Delay } from '../policies/late/delay.ts';
 import { type ErrorReply, NONE, type Reply, replyBytes } from '../resp/reply.ts';
 import type { Chain } from './chain.ts';
-import { isPartitionCommand } from './partition-map.ts';
 
 /*
  * The life cycle of a request:
@@ -345,6 +344,10 @@ export class Request implements Waiter {
     }
     this.chain?.noteChange(this, from, this.#replyBytes - bytesBefore);
   }
+}
+
+export function isPartitionCommand(command: Command | undefined): command is PartitionCommand {
+  return command !== undefined && command.runs !== 'session' && command.runs !== 'container';
 }
 
 export function findCommand(work: Work, commands: CommandTable): PartitionCommand | undefined {

@@ -78,7 +78,8 @@ export interface KeyQueue {
 }
 
 /**
- * The requests that wait for keys of one partition, on its leader: `KLOCK … WAIT` and `BLPOP`.
+ * The requests that wait for keys of one partition, on its leader: `KLOCK … WAIT`, `BLPOP`, and the
+ * places of `KLOCK … QUEUE`.
  *
  * The queue isn't replicated. If this node stops leading, all requests return to the nodes of their
  * clients, which send them to the next leader. Their tickets restore the order.
@@ -119,6 +120,10 @@ export class WaitQueue {
     return this.#byId.size;
   }
 
+  get keyCount(): number {
+    return this.#byKey.size;
+  }
+
   /** How long the oldest request has waited, in ms; 0 if there is none. Omits standbys. */
   get longestMs(): number {
     const { nowMs } = this.#partition.keyspace;
@@ -147,6 +152,13 @@ export class WaitQueue {
     this.#lastSequence += 1;
     const sinceMs = this.#partition.keyspace.nowMs;
     return { term: this.#term, sequence: this.#lastSequence, sinceMs };
+  }
+
+  /** Returns false if neither this leader nor an earlier one can have issued a client's ticket. */
+  mayHaveIssued(ticket: Ticket): boolean {
+    this.#followTerm();
+    const last = { term: this.#term, sequence: this.#lastSequence, sinceMs: 0 };
+    return compareTickets(ticket, last) <= 0 && ticket.sinceMs <= this.#partition.keyspace.nowMs;
   }
 
   /** Returns false if too many requests already wait. One that returns has kept its room. */
@@ -233,6 +245,12 @@ export class WaitQueue {
   /** Returns the queues in which a request waits. */
   queuesOf(requestId: ByteString): readonly KeyQueue[] {
     return this.#byId.get(requestId)?.queues ?? [];
+  }
+
+  /** Returns a request's position in the queue of its first key, starting at 1. */
+  rankOf(requestId: ByteString): number {
+    const place = this.#byId.get(requestId);
+    return place === undefined ? 1 : 1 + (place.queues[0]?.places.rankOf(place) ?? 0);
   }
 
   /** Called when a queue's pause is over. */

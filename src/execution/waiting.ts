@@ -6,7 +6,8 @@ import { Attempt } from '../commands/attempt.ts';
 import { keysOf } from '../commands/command.ts';
 import { commandsOf, type Work } from '../commands/connection/work.ts';
 import { timeLimitReply } from '../commands/context.ts';
-import { findRelease } from '../commands/locks/async-waits.ts';
+import { findLockCall, type LockCall } from '../commands/locks/locks.ts';
+import { findRelease } from '../commands/locks/releases.ts';
 import { findOwnerOfRequest } from '../keyspace/holders.ts';
 import { recoveryRefusal } from '../policies/recovery/period.ts';
 import { NULL, NULL_ARRAY, ownError, type Reply } from '../resp/reply.ts';
@@ -32,6 +33,12 @@ const TOO_MANY_WAITING = ownError(
   'count',
   `ERR too many clients are waiting: the maximum is ${limits.waitingPerKeyMax} per key and ` +
     `${limits.waitingCountMax} per partition; try again later`,
+);
+
+const TOO_MANY_PLACES = ownError(
+  'count',
+  `ERR too many clients are waiting: the maximum with QUEUE is ${limits.waitingPerKeyMax} per ` +
+    `key, and ${limits.placeCountMax} or ${limits.placeBytesMax} bytes per leader; try again later`,
 );
 
 /**
@@ -67,8 +74,7 @@ export class Waiting {
   /** Parks a request that has just run, if it may wait for its lock. Returns false otherwise. */
   maybePark(context: PartitionContext, request: Request, reply: Reply): boolean {
     if (!request.mayWait) return false;
-    const dueMs = context.policies.recovery.findDueMs(reply);
-    if (dueMs === undefined && reply.kind !== 'null' && reply.kind !== 'null-array') return false;
+    if (!isRefusal(context, reply)) return false;
     assert(isWaiting(request), 'only commands wait');
     const { queue } = context;
     const refusal =
@@ -79,9 +85,43 @@ export class Waiting {
     }
     const nil = request.command.wait?.needsAllKeys === true ? NULL_ARRAY : NULL;
     const ticket = request.hasTicket ? request.ticket : queue.ticketFor(request);
-    request.park(ticket, dueMs === undefined ? reply : nil);
+    request.park(ticket, reply.kind === 'error' ? nil : reply);
     if (!this.maybeDefer(context, request, reply)) queue.add(request);
     return true;
+  }
+
+  /** Returns a KLOCK or KMLOCK that has just run, if it may concern a place or a queue. */
+  findCall(context: PartitionContext, request: Request, reply: Reply): LockCall | undefined {
+    const { queue, places, pollers } = context;
+    const isQuiet = queue.size === 0 && places.size === 0 && pollers.isEmpty;
+    return isQuiet && !isRefusal(context, reply) ? undefined : findLockCall(request);
+  }
+
+  /**
+   * Like `maybePark`, for the waits of `QUEUE`, of which only a copy is parked. A refused call
+   * without that option is its owner's last try, so it ends the place with a timeout.
+   *
+   * @returns the reply to the request
+   */
+  updatePlace(context: PartitionContext, request: Request, call: LockCall, reply: Reply): Reply {
+    const { queue, places, keyspace } = context;
+    const { db, keys, owner } = call;
+    if (!isRefusal(context, reply)) {
+      const ticket = reply.kind === 'error' ? undefined : places.claim(call);
+      const isCounted = ticket !== undefined && !isCandidate(owner);
+      if (isCounted) keyspace.history.counts.waitMs.add(keyspace.nowMs - ticket.sinceMs);
+    } else if (call.isQueued) {
+      const park = (copy: WaitingRequest): void => {
+        if (!this.maybeDefer(context, copy, reply)) queue.add(copy);
+      };
+      return places.renew(request, call, park) ?? TOO_MANY_PLACES;
+    } else if (!request.mayWait) {
+      for (const wait of queue.ofOwner(db, keys[0] ?? '', owner)) {
+        const { requestId } = wait.work;
+        if (places.has(wait)) this.end(context, { kind: 'end-wait', requestId, db, keys: [] });
+      }
+    }
+    return reply;
   }
 
   /** Queues a parked request that a recovery period has just refused. Returns false otherwise. */
@@ -124,16 +164,19 @@ export class Waiting {
   }
 
   /**
-   * Ends an owner's waits with nil, on whichever node, if its release has found nothing to free.
+   * Ends an owner's waits with nil, on whichever node, if its release is final, or has found
+   * nothing to free.
    *
-   * A release that has freed a lease, or is late, may belong to the earlier job of an owner that
-   * is already waiting for the next one.
+   * Any other release that has freed a lease, or is late, may belong to the earlier job of an owner
+   * that is already waiting for the next one.
    */
   endReleased({ queue, partition }: PartitionContext, request: Request, reply: Reply): void {
     const { command, work, delay } = request;
-    const hasFreedNothing = reply.kind === 'integer' && reply.value === 0;
-    if (!hasFreedNothing || delay.state !== 'in-time' || work.kind !== 'command') return;
-    const { keys = [], owner = '' } = (command && findRelease(command, work.args)) ?? {};
+    if (reply.kind !== 'integer' || work.kind !== 'command') return;
+    const release = findRelease(command, work.args);
+    if (release === undefined) return;
+    const { keys, owner, token } = release;
+    if (token === undefined && (reply.value !== 0 || delay.state !== 'in-time')) return;
     for (const key of keys) {
       for (const wait of queue.ofOwner(work.db, key, owner)) {
         queue.take(wait.work.requestId);
@@ -186,7 +229,10 @@ export class Waiting {
 
   /** Called when a partition may have stopped leading. */
   leadersChanged(): void {
-    for (const { queue } of this.#options.partitions.all) queue.loseIfDeposed();
+    for (const { queue, places } of this.#options.partitions.all) {
+      queue.loseIfDeposed();
+      places.loseIfDeposed();
+    }
   }
 
   /**
@@ -236,8 +282,9 @@ export class Waiting {
 
   /** Returns false if requests are left for the next turn. */
   #serveChanged(context: PartitionContext): boolean {
-    const { queue, pollers, partition } = context;
+    const { queue, places, pollers, partition } = context;
     if (!pollers.isEmpty) pollers.expire();
+    if (places.size > 0 && partition.ready) places.expire();
     if (queue.size === 0 || !partition.ready) return true;
     admitDue(context);
     const untilMicros = this.#options.turn.readClock() + limits.turnMicrosMax;
@@ -281,10 +328,18 @@ export class Waiting {
       if (next.state === 'parked') continue;
       if (!context.pollers.isEmpty) context.pollers.noteServed(next);
       const { nowMs, history } = context.keyspace;
-      if (!isStandby(next)) history.counts.waitMs.add(nowMs - next.ticket.sinceMs);
+      // An offer counts once it is claimed.
+      const isCounted = !isStandby(next) && !context.places.has(next);
+      if (isCounted) history.counts.waitMs.add(nowMs - next.ticket.sinceMs);
     }
     return queue.isChecked(waiting);
   }
+}
+
+function isRefusal({ policies }: PartitionContext, reply: Reply): boolean {
+  const { kind } = reply;
+  if (kind === 'error') return policies.recovery.findDueMs(reply) !== undefined;
+  return kind === 'null' || kind === 'null-array';
 }
 
 function admitDue({ queue, keyspace, policies }: PartitionContext): void {

@@ -227,6 +227,30 @@ export function sessionIdOf(requestId: ByteString): ByteString {
   return sessionMark + requestId;
 }
 
+/** The ids of other cancellable requests continue with the number of a node. */
+const offerMark = `${cancellableMark}q`;
+
+/** Returns the id of a place in a queue (`execution/places.ts`), and of the lease that it gets. */
+export function offerIdOf(placeId: ByteString): ByteString {
+  return offerMark + placeId;
+}
+
+export function isOfferId(requestId: ByteString): boolean {
+  return requestId.startsWith(offerMark);
+}
+
+/** Returns whether the lease only reserves the lock, for an owner that doesn't know its token. */
+export function isOffer({ grant }: Granted): boolean {
+  return isOfferId(grant);
+}
+
+/** The id of a lease that its owner has released with `KEEP`. Its expiry is planned. */
+export const keptId = `${acquiredId}k`;
+
+export function hasKeptId({ grant }: Granted): boolean {
+  return grant.startsWith(keptId);
+}
+
 export function isSessionId(requestId: ByteString): boolean {
   return requestId.startsWith(sessionMark);
 }

@@ -61,6 +61,8 @@ export interface PartitionListener {
   readonly hasSubscribers?: () => boolean;
   /** Called when a replica skips entries, whose messages therefore reach no subscriber. */
   readonly onSkip?: () => void;
+  /** Called when a data partition has a new leader, whose queues are empty. */
+  readonly onTerm?: () => void;
   /** Returns the flags of the key events to publish (`expandFlags`). By default, there are none. */
   readonly keyEventFlags?: () => string;
   readonly invalidations?: Invalidations | undefined;
@@ -123,6 +125,7 @@ export class Partition {
   readonly #graceMs: number;
   readonly #onPublish: PartitionListener['onPublish'];
   readonly #onSkip: PartitionListener['onSkip'];
+  readonly #onTerm: PartitionListener['onTerm'];
   readonly #keyEventFlags: () => string;
   readonly #invalidations: Invalidations;
   readonly #onMetaChange: PartitionListener['onMetaChange'];
@@ -182,6 +185,7 @@ export class Partition {
     this.#keyEventFlags = (isInternal ? undefined : listener?.keyEventFlags) ?? (() => '');
     this.#invalidations = (isInternal ? undefined : listener?.invalidations) ?? NO_INVALIDATIONS;
     this.#onSkip = isInternal ? undefined : listener?.onSkip;
+    this.#onTerm = isInternal ? undefined : listener?.onTerm;
     this.#onMetaChange = isInternal ? listener?.onMetaChange : undefined;
     this.policies = new Policies(options);
     this.#lostToken = options.lostToken;
@@ -308,7 +312,7 @@ export class Partition {
     if (this.#isCommitUnannounced) this.raft.announceIfIdle();
     this.#isCommitUnannounced = false;
     this.#keyspace.committed.packUnused();
-    this.policies.tick();
+    this.policies.tick(this.#clock.now(this.#monotonicMs));
     if (this.servingTerm > 0) this.policies.recovery.follow(this.#keyspace);
     if (this.raft.isCopy) this.#maybeEndCopy();
     this.raft.tick(writeTicks);
@@ -384,7 +388,7 @@ export class Partition {
     if (this.#keyspace.effectCount > 0) {
       const mayPropose = disk === 'free' || (disk === 'behind' && this.#mayOvertakeDisk());
       if (!mayPropose) return this.#held.keepOpen(this.#waitClock.nowMs);
-      if (this.#held.isTurnEarly) this.#maybeRaiseTokenCeiling();
+      if (this.#held.hasEarlyToken) this.#maybeRaiseTokenCeiling();
       this.#keyspace.recordSkippedTokens();
       const payload = encodeEffects(this.#keyspace.effects, this.receipts.encode());
       const index = this.#propose('effects', payload, isEarly);
@@ -569,9 +573,8 @@ export class Partition {
    * leader must not grant the same tokens again.
    */
   #repliesEarly(): boolean {
-    return (
-      this.#held.isTurnEarly && this.#keyspace.lastToken <= this.#keyspace.committed.tokenCeiling
-    );
+    if (!this.#held.hasEarlyToken) return this.#held.isTurnEarly;
+    return this.#keyspace.lastToken <= this.#keyspace.committed.tokenCeiling;
   }
 
   /** Raises the ceiling long before the tokens reach it, so that replies needn't wait for it. */
@@ -604,12 +607,13 @@ export class Partition {
       this.#held.decide(this.#appliedIndex);
       this.#keyspace.pausedAtMs = this.#appliedTimeMs;
       this.policies.termBegan({ fromMs: this.#appliedTimeMs, untilMs: entry.timeMs });
+      this.#onTerm?.();
     }
     if (this.id > 0) this.policies.recovery.entryApplies(entry, this.#keyspace);
     if (entry.kind === 'effects') {
       const own = entry.term === this.#ledTerm && this.#keyspace.oldestPendingIndex === entry.index;
       const tell: EffectListener = (effect, previous) => {
-        const isPublic = this.policies.applied(effect, previous, entry.index, own);
+        const isPublic = this.policies.applied(effect, previous, entry, own);
         if (isPublic) this.#tell(effect, previous, entry.index);
       };
       this.#author = '';
@@ -728,6 +732,7 @@ export class Partition {
     this.#clock.start(this.#monotonicMs, graceMs);
     if (graceMs > 0) this.#keyspace.pausedAtMs = this.#clock.now(this.#monotonicMs);
     this.#keyspace.drop();
+    this.policies.endedOwners.dropUncommitted();
     this.#expiredCount = 0;
     this.#ready = true;
     // Leases expire only once `setTime` has given the horizon.

@@ -1,4 +1,4 @@
-import { type ErrorReply, ownError } from '../resp/reply.ts';
+import { type ErrorReply, ownError, type Reply } from '../resp/reply.ts';
 
 /**
  * Why the outcome of a command is lost.
@@ -20,6 +20,7 @@ export const leaderLost = 'the leader was lost';
 export interface Waiter {
   /** Whether it may be released early (design/consensus.md). */
   readonly isEarly?: boolean;
+  readonly reply?: Reply;
   release(): void;
   lose(loss: Loss, reason: string): void;
 }

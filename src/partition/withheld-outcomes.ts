@@ -1,3 +1,4 @@
+import { ZERO } from '../resp/reply.ts';
 import { leaderLost, loseAll, type Waiter } from './waiter.ts';
 
 /** Outcomes that started waiting at the same time. */
@@ -28,6 +29,7 @@ export class WithheldOutcomes {
   /** The turns of a term that has ended, until the log shows which of its entries survived. */
   #inDoubt: Held[] = [];
   #isTurnEarly = false;
+  #hasEarlyToken = false;
   /** The latest confirmed read round. Ids increase, and rounds are confirmed in order. */
   #confirmedReadId = 0;
 
@@ -49,9 +51,16 @@ export class WithheldOutcomes {
     return this.#isTurnEarly;
   }
 
+  /** Whether such an outcome may contain a token. */
+  get hasEarlyToken(): boolean {
+    return this.#hasEarlyToken;
+  }
+
   add(outcome: Waiter): void {
     this.#turn.push(outcome);
-    this.#isTurnEarly ||= outcome.isEarly === true;
+    if (outcome.isEarly !== true) return;
+    this.#isTurnEarly = true;
+    this.#hasEarlyToken ||= outcome.reply !== ZERO;
   }
 
   /** Keeps the turn open because the disk is busy. From now on, its outcomes count as waiting. */
@@ -70,6 +79,7 @@ export class WithheldOutcomes {
     }
     this.#open = [];
     this.#isTurnEarly = false;
+    this.#hasEarlyToken = false;
   }
 
   /** Adds an outcome that waits only for the entry at `index`. */
@@ -83,6 +93,7 @@ export class WithheldOutcomes {
     this.#open = [];
     this.#turn = [];
     this.#isTurnEarly = false;
+    this.#hasEarlyToken = false;
     return outcomes;
   }
 

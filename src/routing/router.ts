@@ -12,8 +12,9 @@ import {
 import { type CommandWork, copyOfCaller, NOT_REPORTED } from '../commands/connection/work.ts';
 import type { Caller, QueuedCommand, SessionPort, WatchedKey } from '../commands/context.ts';
 import { cursorPartition, cursorReply } from '../commands/keys/keys.ts';
-import { type AsyncCall, findRelease } from '../commands/locks/async-waits.ts';
+import type { AsyncCall } from '../commands/locks/async-waits.ts';
 import { findAsyncCall, isSessionLock, withoutHeartbeat } from '../commands/locks/locks.ts';
+import { findRelease } from '../commands/locks/releases.ts';
 import { isLongKey } from '../commands/size-limits.ts';
 import { Execution } from '../execution/execution.ts';
 import {
@@ -177,7 +178,10 @@ export class Router {
           command.name === 'kextend' && session.author !== ''
             ? this.#connectionLocks.extensionOf(session, work, command)
             : undefined;
-        const request = this.#submit(context, extension ?? new Request(work, command), share);
+        const request = extension ?? new Request(work, command);
+        const refusal = this.partitions.refuseQueue(request);
+        if (refusal !== undefined) return Request.answered(refusal);
+        this.#submit(context, request, share);
         if (command.name === 'kunlock')
           this.#connectionLocks.forgetReleased(session, args, request);
         return request;

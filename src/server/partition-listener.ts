@@ -13,6 +13,7 @@ export function listenerOf(server: Server, log: Logger, audit?: AuditLog): Parti
       subscriptions.deliver(channel, message, kind === 'publish' ? 'global' : 'shard'),
     hasSubscribers: () => !subscriptions.isEmpty,
     onSkip: () => closeListeners(server, log),
+    onTerm: () => subscriptions.wakeAll(),
     keyEventFlags: keyEventFlagsOf(settings),
     invalidations: tracking,
     onMetaChange: (committed) => users.follow(committed),

@@ -1,7 +1,7 @@
 import { AssertionError } from '../../src/base/errors.ts';
 import { type Command, createCommandTable } from '../../src/commands/command.ts';
 import type { Bug, KeyContext } from '../../src/commands/context.ts';
-import { isPartitionCommand } from '../../src/execution/partition-map.ts';
+import { isPartitionCommand } from '../../src/execution/request.ts';
 import { EffectRecorder } from '../../src/keyspace/effect-recorder.ts';
 import { KeyTable } from '../../src/keyspace/key-table.ts';
 import { Overlay } from '../../src/keyspace/overlay.ts';

@@ -3,7 +3,7 @@ import { pino } from 'pino';
 import { assert } from '../../src/base/errors.ts';
 import { createCommandTable } from '../../src/commands/command.ts';
 import { Config } from '../../src/config/config.ts';
-import { isPartitionCommand } from '../../src/execution/partition-map.ts';
+import { isPartitionCommand } from '../../src/execution/request.ts';
 import { createLoop, Node, type NodeOptions, type RunningNode } from '../../src/node/node.ts';
 import type { PartitionListener } from '../../src/partition/partition.ts';
 import { allCommands } from '../../src/policies/hooks.ts';

@@ -1,4 +1,4 @@
-import { asciiUpper, type ByteString } from '../../base/byte-string.ts';
+import type { ByteString } from '../../base/byte-string.ts';
 import { error } from '../../resp/reply.ts';
 import { type Command, NO_KEYS } from '../command.ts';
 
@@ -21,20 +21,6 @@ export interface AsyncCall extends OwnedLocks {
   readonly isPlain: boolean;
   /** The same command without `ASYNC id`, which a leader of any release can run. */
   readonly args: readonly ByteString[];
-}
-
-/** Returns the locks of a valid `KUNLOCK` or `KMUNLOCK`. */
-export function findRelease(
-  { name }: Command,
-  args: readonly ByteString[],
-): OwnedLocks | undefined {
-  if (name === 'kunlock') {
-    const [, key = '', owner = '', option = 'EPHEMERAL'] = args;
-    const isValid = args.length <= 4 && asciiUpper(option) === 'EPHEMERAL';
-    return isValid ? { keys: [key], owner } : undefined;
-  }
-  if (name !== 'kmunlock' || args[1] !== String(args.length - 3)) return undefined;
-  return { keys: args.slice(2, -1), owner: args.at(-1) ?? '' };
 }
 
 /**

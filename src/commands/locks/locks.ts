@@ -1,8 +1,9 @@
 import { asciiUpper, type ByteString } from '../../base/byte-string.ts';
 import { limits } from '../../base/limits.ts';
 import { stepsPerKey } from '../../base/meter.ts';
+import { timing } from '../../base/timing.ts';
 import { collectionOf } from '../../keyspace/collections/packed.ts';
-import { isForSession } from '../../keyspace/grant.ts';
+import { isForSession, isOffer, isOfferId } from '../../keyspace/grant.ts';
 import type { Hold } from '../../keyspace/hold.ts';
 import { findHold, holderCountOf, isLock, type LockMode, modeOf } from '../../keyspace/holders.ts';
 import { type Lease, NEVER, type Token } from '../../keyspace/lease.ts';
@@ -13,11 +14,9 @@ import {
   integer,
   NULL,
   NULL_ARRAY,
-  ONE,
   ownError,
   type Reply,
   WRONG_TYPE,
-  ZERO,
 } from '../../resp/reply.ts';
 import { NOT_AN_INTEGER, parseInteger, SYNTAX_ERROR } from '../arguments.ts';
 import {
@@ -33,10 +32,13 @@ import {
   TTL_MS,
   word,
 } from '../command.ts';
+import type { Work } from '../connection/work.ts';
 import type { KeyContext } from '../context.ts';
 import { MILLISECONDS, parseExpiry } from '../keys/expiry.ts';
 import type { AsyncCall } from './async-waits.ts';
 import { describeLock } from './lock-inspection.ts';
+import { decodeTicket, findQueueError, type QueueCall, type QueueOptions } from './queue-call.ts';
+import { INVALID_COUNT, releaseCommands } from './releases.ts';
 
 /*
  * Fencepost's own lock commands (design/locks.md). A lock is an ordinary string key whose value is
@@ -52,6 +54,12 @@ const WAIT: ArgumentDoc = { name: 'wait-ms', type: 'integer', token: 'WAIT', opt
 
 /** The wait doesn't block its connection (`async-waits.ts`). */
 const ASYNC: ArgumentDoc = { name: 'id', type: 'integer', token: 'ASYNC', optional: true };
+
+/** The wait belongs to the owner, and each command replies at once (`execution/places.ts`). */
+const QUEUE: readonly ArgumentDoc[] = [
+  { name: 'ticket', type: 'string', token: 'QUEUE', optional: true },
+  { name: 'channel', type: 'string', token: 'NOTIFY', optional: true },
+];
 
 /**
  * `KLOCK key owner ttl-ms [option ...]`. If the owner already holds the lock, it gets the same
@@ -76,6 +84,7 @@ const klock: Command = {
     optionalChoice('mode', [word('SHARED'), { name: 'n', type: 'integer', token: 'LIMIT' }]),
     WAIT,
     ASYNC,
+    ...QUEUE,
     { ...word('GET'), optional: true },
     { ...word('SESSION'), optional: true },
     { ...word('HEARTBEAT'), optional: true },
@@ -106,6 +115,7 @@ const klock: Command = {
     if ('kind' in options) return options;
     if (owner === '') return NO_OWNER;
     if (options.asyncAt > 0) return refuseAsync(context);
+    if (options.ticket !== undefined && isNested(context)) return NO_QUEUE;
     if (options.isEphemeral) context.isEphemeral = true;
     if (options.isSession) {
       if (context.within !== 'nothing') return NO_SESSION;
@@ -113,6 +123,7 @@ const klock: Command = {
     }
     const expiresAtMs = parseExpiry(context, ttl, { unit: MILLISECONDS, commandName: 'klock' });
     if (typeof expiresAtMs !== 'number') return expiresAtMs;
+    if (hasEnded(context, key, owner)) return OWNER_ENDED;
     const { mode } = options;
     const lease = keyspace.find(db, key);
     if (lease !== undefined) {
@@ -128,13 +139,39 @@ const klock: Command = {
       const bytes = collectionOf(lease).textBytes + owner.length;
       if (bytes > limits.collectionBytesMax) return OWNERS_TOO_LONG;
     } else if (mayWait(context, options) && context.isPollersTurn(db, key)) return NULL;
-    keyspace.noteLocked(expiresAtMs);
-    if (mode === 'exclusive') return integer(keyspace.lock(db, key, owner, expiresAtMs).token);
-    const token = keyspace.join(db, key, owner, expiresAtMs, mode);
+    const untilMs = beginGrant(context, options, owner, expiresAtMs);
+    if (mode === 'exclusive') return integer(keyspace.lock(db, key, owner, untilMs).token);
+    const token = keyspace.join(db, key, owner, untilMs, mode);
     if (mode === 'limit') keyspace.history.noteLimit({ db, key, token }, options.limit);
     return integer(token);
   },
 };
+
+function isNested({ within }: KeyContext): boolean {
+  return within === 'script' || within === 'transaction';
+}
+
+function hasEnded({ hooks, db }: KeyContext, key: ByteString, owner: ByteString): boolean {
+  return hooks?.endedOwners.has({ db, key, owner }) === true;
+}
+
+const OWNER_ENDED = error('ERR this owner has released the lock with FINAL; use a new owner');
+
+/**
+ * Returns the expiry of the leases that the request is about to get. No client gets the reply to a
+ * place, so its lease is only an offer, which its owner claims by repeating the command.
+ */
+function beginGrant(
+  { keyspace }: KeyContext,
+  { channel }: QueueOptions,
+  owner: ByteString,
+  expiresAtMs: number,
+): number {
+  keyspace.noteLocked(expiresAtMs);
+  if (!isOfferId(keyspace.requestId)) return expiresAtMs;
+  if (channel !== undefined) keyspace.publish(channel, owner);
+  return keyspace.nowMs + timing.offerLeaseMs;
+}
 
 /** Describes the holder of a lock, unless the user may not read the key. */
 function holderFor(context: KeyContext, lease: Lease): Reply {
@@ -156,7 +193,10 @@ interface Renewal {
  */
 function renew({ keyspace }: KeyContext, lease: Lease, renewal: Renewal): Token {
   const { owner, hold, expiresAtMs } = renewal;
+  // No client relies on the reply to a place, or on the time of an offer.
+  if (isOfferId(keyspace.requestId)) return hold.token;
   keyspace.noteLocked(expiresAtMs);
+  if (isOffer(hold)) return keyspace.extend(lease, owner, expiresAtMs);
   const isLater = hold.expiresAtMs !== NEVER && expiresAtMs > hold.expiresAtMs;
   return keyspace.extend(lease, owner, isLater ? expiresAtMs : hold.expiresAtMs);
 }
@@ -172,8 +212,8 @@ function isOvertaking(context: KeyContext, key: ByteString, options: WaitOptions
   return !context.hasWaited && context.waitersOf(context.db, key, klock).length > 0;
 }
 
-function mayWait({ within }: KeyContext, { waitMs }: WaitOptions): boolean {
-  return waitMs > 0 && within === 'nothing';
+function mayWait({ within }: KeyContext, { waitMs, ticket }: WaitOptions): boolean {
+  return (waitMs > 0 || ticket !== undefined) && within === 'nothing';
 }
 
 /** A script with a misspelt variable sends an empty owner. All its runs would share the lock. */
@@ -186,7 +226,7 @@ const OWNERS_TOO_LONG = ownError(
   `ERR the holders of a lock can take at most ${limits.collectionBytesMax} bytes`,
 );
 
-interface WaitOptions {
+interface WaitOptions extends QueueOptions {
   /** `WAIT`: how long to wait for the lock; 0 to return at once. */
   readonly waitMs: number;
   /** The position of `ASYNC` among the arguments; 0 without it. */
@@ -210,6 +250,8 @@ interface LockOptions extends WaitOptions {
 const NO_OPTIONS: LockOptions = {
   waitMs: 0,
   asyncAt: 0,
+  ticket: undefined,
+  channel: undefined,
   mode: 'exclusive',
   limit: 1,
   isSession: false,
@@ -223,7 +265,8 @@ function parseOptions(args: readonly ByteString[], firstAt = 4): LockOptions | E
   let needsHeartbeats = false;
   let hasWait = false;
   for (let at = firstAt; at < args.length; at += 1) {
-    switch (asciiUpper(args[at] ?? '')) {
+    const option = asciiUpper(args[at] ?? '');
+    switch (option) {
       case 'SHARED':
         if (options.mode === 'limit') return SYNTAX_ERROR;
         options.mode = 'shared';
@@ -256,6 +299,14 @@ function parseOptions(args: readonly ByteString[], firstAt = 4): LockOptions | E
         at += 1;
         if (parseInteger(args[at] ?? '') === undefined) return NOT_AN_INTEGER;
         break;
+      case 'QUEUE':
+      case 'NOTIFY': {
+        const name = option === 'QUEUE' ? 'ticket' : 'channel';
+        if (options[name] !== undefined || at + 1 === args.length) return SYNTAX_ERROR;
+        at += 1;
+        options[name] = args[at];
+        break;
+      }
       case 'LIMIT': {
         at += 1;
         const limit = parseInteger(args[at] ?? '');
@@ -270,10 +321,21 @@ function parseOptions(args: readonly ByteString[], firstAt = 4): LockOptions | E
         return SYNTAX_ERROR;
     }
   }
-  if (options.asyncAt > 0 && !hasWait) return ASYNC_WITHOUT_WAIT;
-  if (options.asyncAt > 0 && (options.isSession || options.wantsHolder)) return ASYNC_CONFLICT;
-  return needsHeartbeats && !options.isSession ? HEARTBEAT_WITHOUT_SESSION : options;
+  if (needsHeartbeats && !options.isSession) return HEARTBEAT_WITHOUT_SESSION;
+  return findConflict(options, hasWait) ?? findQueueError(options) ?? options;
 }
+
+function findConflict(options: LockOptions, hasWait: boolean): ErrorReply | undefined {
+  const needsConnection = options.isSession || options.wantsHolder;
+  if (options.ticket !== undefined && (hasWait || needsConnection)) return QUEUE_CONFLICT;
+  if (options.asyncAt === 0) return undefined;
+  if (!hasWait) return ASYNC_WITHOUT_WAIT;
+  return needsConnection ? ASYNC_CONFLICT : undefined;
+}
+
+const QUEUE_CONFLICT = error("ERR QUEUE can't be combined with WAIT, SESSION or GET");
+
+const NO_QUEUE = error("ERR QUEUE can't be used in a script or transaction");
 
 /** Parses the argument of WAIT, in ms. */
 function parseWait(text: ByteString | undefined): number | ErrorReply {
@@ -340,6 +402,27 @@ export function findAsyncCall(
   };
 }
 
+/** A request, as far as its node and its leader both know it. */
+interface SentCommand {
+  readonly command: Pick<Command, 'name'> | undefined;
+  readonly work: Work;
+}
+
+/** Returns the locks that a valid KLOCK or KMLOCK names, and its options for `QUEUE`. */
+export function findLockCall({ command, work }: SentCommand): LockCall | undefined {
+  const isGroup = command?.name === 'kmlock';
+  if (work.kind !== 'command' || !(isGroup || command?.name === 'klock')) return undefined;
+  const { db, args } = work;
+  const options = isGroup ? parseGroup(args) : parseOptions(args);
+  if ('kind' in options) return undefined;
+  const { keys, owner } = 'keys' in options ? options : { keys: args.slice(1, 2), owner: args[2] };
+  const { ticket = '', channel } = options;
+  const call = { db, keys, owner: owner ?? '', ticket: decodeTicket(ticket), channel };
+  return { ...call, isQueued: ticket !== '' };
+}
+
+export type LockCall = QueueCall & { readonly isQueued: boolean };
+
 /** Returns whether the call is `KLOCK … SESSION`. */
 export function isSessionLock({ name }: Command, args: readonly ByteString[]): boolean {
   if (name !== 'klock' || args.length === 4) return false;
@@ -355,7 +438,7 @@ export function withoutHeartbeat(args: readonly ByteString[]): readonly ByteStri
   return args.filter((arg, at) => at < 4 || asciiUpper(arg) !== 'HEARTBEAT');
 }
 
-/** Parses the only option of KEXTEND and KUNLOCK. Returns false if it is invalid. */
+/** Parses the only option of KEXTEND. Returns false if it is invalid. */
 function parseEphemeral(context: KeyContext, args: readonly ByteString[], at: number): boolean {
   if (args.length === at) return true;
   context.isEphemeral = true;
@@ -392,54 +475,18 @@ const kextend: Command = {
     const isForNode = keyspace.requestId !== '';
     if (isForNode && (hold === undefined || !keyspace.isOwnGrant(hold))) return NULL;
     if (!isLock(lease)) return WRONG_TYPE;
-    if (hold === undefined) return NULL;
+    if (hold === undefined || hasEnded(context, key, owner)) return NULL;
     // Only a command of its own can name the lock's request, without which its node would stop.
-    const isNested = context.within === 'script' || context.within === 'transaction';
-    if (isNested && isForSession(hold)) return NO_SESSION_EXTENSION;
+    if (isNested(context) && isForSession(hold)) return NO_SESSION_EXTENSION;
     // The node's extension may overtake a longer one of the holder, on which that relies.
     const untilMs = isForNode ? Math.max(expiresAtMs, hold.expiresAtMs) : expiresAtMs;
     return integer(keyspace.extend(lease, owner, untilMs));
   },
 };
 
-/** `KUNLOCK key owner [EPHEMERAL]` */
-const kunlock: Command = {
-  name: 'kunlock',
-  arity: -3,
-  flags: ['write', 'fast'],
-  keys: ONE_KEY,
-  keyUse: 'RM delete',
-  purpose: 'edit',
-  group: 'lease',
-  since: 'fencepost 0.1.0',
-  summary: 'Releases a lock. Returns 1, or 0 if the owner no longer holds it.',
-  complexity: 'O(log(N)), where N is the number of holders',
-  arguments: [KEY, OWNER, EPHEMERAL],
-  runs: 'keys',
-  execute(context, args) {
-    const { keyspace, db } = context;
-    const [, key = '', owner = ''] = args;
-    if (!parseEphemeral(context, args, 3)) return SYNTAX_ERROR;
-    const lease = keyspace.find(db, key);
-    if (lease === undefined) return ZERO;
-    if (!isLock(lease)) return WRONG_TYPE;
-    return release(context, lease, owner) ? ONE : ZERO;
-  },
-};
-
-/** Releases the lock for its owner. Returns false if the owner doesn't hold it. */
-function release({ keyspace }: KeyContext, lease: Lease, owner: ByteString): boolean {
-  const hold = findHold(lease, owner);
-  if (hold === undefined) return false;
-  // Take the lease over first. Otherwise its connection would be closed, as it is after DEL.
-  if (isForSession(hold)) keyspace.extend(lease, owner, hold.expiresAtMs);
-  keyspace.release(lease, owner);
-  return true;
-}
-
 /**
- * `KMLOCK numkeys key [key ...] owner ttl-ms [WAIT ms [ASYNC id]]`. Acquires all locks in one step,
- * or none. A client that waits reserves no lock, so two clients that need the same locks can't
+ * `KMLOCK numkeys key [key ...] owner ttl-ms [option ...]`. Acquires all locks in one step, or
+ * none. A client that waits reserves no lock, so two clients that need the same locks can't
  * block each other, whatever the order of their keys.
  */
 const kmlock: Command = {
@@ -454,7 +501,7 @@ const kmlock: Command = {
   summary:
     'Acquires several locks in one step. Returns their tokens, or nil if any of them is taken.',
   complexity: 'O(N), where N is the number of keys',
-  arguments: [{ name: 'numkeys', type: 'integer' }, KEYS, OWNER, TTL_MS, WAIT, ASYNC],
+  arguments: [{ name: 'numkeys', type: 'integer' }, KEYS, OWNER, TTL_MS, WAIT, ASYNC, ...QUEUE],
   wait: {
     msMaxOf: (args) => blockingMsOf(parseGroup(args)),
     ownerOf: groupOwnerOf,
@@ -468,9 +515,11 @@ const kmlock: Command = {
     const group = parseGroup(args);
     if ('kind' in group) return group;
     if (group.asyncAt > 0) return refuseAsync(context);
+    if (group.ticket !== undefined && isNested(context)) return NO_QUEUE;
     const { keys, owner, ttl } = group;
     const expiresAtMs = parseExpiry(context, ttl, { unit: MILLISECONDS, commandName: 'kmlock' });
     if (typeof expiresAtMs !== 'number') return expiresAtMs;
+    if (keys.some((key) => hasEnded(context, key, owner))) return OWNER_ENDED;
     for (const key of keys) {
       meter.step(stepsPerKey);
       const lease = keyspace.find(db, key);
@@ -482,10 +531,10 @@ const kmlock: Command = {
       }
       if (modeOf(lease) !== 'exclusive') return OTHER_MODE;
     }
-    keyspace.noteLocked(expiresAtMs);
+    const untilMs = beginGrant(context, group, owner, expiresAtMs);
     const tokens = keys.map((key) => {
       const lease = keyspace.find(db, key);
-      if (lease === undefined) return keyspace.lock(db, key, owner, expiresAtMs).token;
+      if (lease === undefined) return keyspace.lock(db, key, owner, untilMs).token;
       return renew(context, lease, { owner, hold: lease, expiresAtMs });
     });
     return array(tokens.map(integer));
@@ -508,49 +557,20 @@ function parseGroup(args: readonly ByteString[]): LockGroup | ErrorReply {
   if (keys === undefined || keys.length === 0) return INVALID_COUNT;
   if (keys.length > limits.lockGroupCountMax) return TOO_MANY_LOCKS;
   const [owner, ttl, ...words] = args.slice(2 + keys.length);
-  const areKnown = words.every((text, at) => at % 2 === 1 || /^(wait|async)$/i.test(text));
+  const areKnown = words.every((it, at) => at % 2 === 1 || /^(wait|async|queue|notify)$/i.test(it));
   if (owner === undefined || ttl === undefined || words.length > 4) return SYNTAX_ERROR;
   if (owner === '') return NO_OWNER;
   const options = areKnown ? parseOptions(args, 4 + keys.length) : SYNTAX_ERROR;
   if ('kind' in options) return options;
-  return { keys, owner, ttl, waitMs: options.waitMs, asyncAt: options.asyncAt };
+  const { waitMs, asyncAt, ticket, channel } = options;
+  return { keys, owner, ttl, waitMs, asyncAt, ticket, channel };
 }
-
-const INVALID_COUNT = error('ERR invalid numkeys value');
 
 const TOO_MANY_LOCKS = ownError(
   'count',
   `ERR at most ${limits.lockGroupCountMax} locks can be acquired at once`,
 );
 
-/** `KMUNLOCK numkeys key [key ...] owner` */
-const kmunlock: Command = {
-  name: 'kmunlock',
-  arity: -4,
-  flags: ['write', 'movablekeys'],
-  keys: COUNTED_KEYS,
-  keyUse: 'RM delete',
-  purpose: 'edit',
-  group: 'lease',
-  since: 'fencepost 0.1.0',
-  summary: 'Releases several locks in one step. Returns how many of them the owner still held.',
-  complexity: 'O(N), where N is the number of keys',
-  arguments: [{ name: 'numkeys', type: 'integer' }, KEYS, OWNER],
-  runs: 'keys',
-  execute(context, args) {
-    const { keyspace, db, meter } = context;
-    const keys = keysOf(kmunlock, args);
-    if (keys === undefined || keys.length === 0) return INVALID_COUNT;
-    const [owner, ...more] = args.slice(2 + keys.length);
-    if (owner === undefined || more.length > 0) return SYNTAX_ERROR;
-    let count = 0;
-    for (const key of keys) {
-      meter.step(stepsPerKey);
-      const lease = keyspace.find(db, key);
-      if (lease !== undefined && release(context, lease, owner)) count += 1;
-    }
-    return integer(count);
-  },
-};
+const { kunlock, kmunlock } = releaseCommands;
 
 export const lockCommands: readonly Command[] = [klock, kextend, kunlock, kmlock, kmunlock];

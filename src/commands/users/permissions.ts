@@ -1,6 +1,7 @@
 import { asciiLower, type ByteString } from '../../base/byte-string.ts';
 import { Glob } from '../../base/glob.ts';
 import type { Meter } from '../../base/meter.ts';
+import { isWakeChannel } from '../../base/wake-channel.ts';
 import { configurationChannel } from '../../workarounds/stackexchange-redis.ts';
 import { type Command, type KeyUse, keysOf, keyUsesOf } from '../command.ts';
 import { invalidationChannel } from '../connection/client-tracking.ts';
@@ -56,7 +57,7 @@ export class Permissions {
 
   /** @param isPattern whether `name` is a pattern for PSUBSCRIBE */
   allowsSubscription(name: ByteString, isPattern: boolean): boolean {
-    if (openChannels.has(name) && !isPattern) return true;
+    if (isOpen(name) && !isPattern) return true;
     return this.#selectors.some((selector) => selector.allowsChannel(name, isPattern));
   }
 }
@@ -182,6 +183,11 @@ const openChannels: ReadonlySet<ByteString> = new Set([
   configurationChannel,
 ]);
 
+/** Only the process that has chosen a wake-up channel knows its name. */
+function isOpen(channel: ByteString): boolean {
+  return openChannels.has(channel) || isWakeChannel(channel);
+}
+
 /** Returns the channels or patterns of the command for which the user needs a permission. */
 function channelsOf({ name }: Command, args: readonly ByteString[]): readonly ByteString[] {
   switch (name) {
@@ -189,7 +195,7 @@ function channelsOf({ name }: Command, args: readonly ByteString[]): readonly By
     case 'spublish':
       return args.slice(1, 2);
     case 'subscribe':
-      return args.slice(1).filter((channel) => !openChannels.has(channel));
+      return args.slice(1).filter((channel) => !isOpen(channel));
     case 'ssubscribe':
     case 'psubscribe':
       return args.slice(1);

@@ -3,7 +3,7 @@ import { FatalAssertionError } from '../../base/errors.ts';
 import { limits } from '../../base/limits.ts';
 import type { CommittedState } from '../../keyspace/committed-state.ts';
 import { noteChannel } from '../../keyspace/effect.ts';
-import { grantedAtMs, isAcquired, packedGrantOf } from '../../keyspace/grant.ts';
+import { grantedAtMs, hasKeptId, isAcquired, packedGrantOf } from '../../keyspace/grant.ts';
 import { findHold } from '../../keyspace/holders.ts';
 import type { Keyspace } from '../../keyspace/keyspace.ts';
 import {
@@ -274,7 +274,7 @@ export class Doctor implements LockWatcher, DoctorState {
   /** The leader also calls this before the expiry is committed. */
   leaseExpired(lease: Lease, isShared = false): void {
     try {
-      if (!this.lapses.hasRoomFor(lease.key, lease.expiresAtMs)) return;
+      if (hasKeptId(lease) || !this.lapses.hasRoomFor(lease.key, lease.expiresAtMs)) return;
       const mark = this.recent.findMark(lease);
       this.#addLapse(lease, {
         ending: 'expired',

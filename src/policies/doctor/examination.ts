@@ -2,7 +2,7 @@ import type { ByteString } from '../../base/byte-string.ts';
 import { isCandidate } from '../../base/candidate.ts';
 import { assertNever } from '../../base/errors.ts';
 import { limits } from '../../base/limits.ts';
-import { grantedAtMs, isAcquired, isForSession, isGrantTo } from '../../keyspace/grant.ts';
+import { grantedAtMs, isAcquired, isForSession, isGrantTo, isOffer } from '../../keyspace/grant.ts';
 import { findHold } from '../../keyspace/holders.ts';
 import type { Keyspace } from '../../keyspace/keyspace.ts';
 import { type Lease, leaseOfHold, NEVER } from '../../keyspace/lease.ts';
@@ -195,7 +195,7 @@ export class Examination {
   /** @param after the key's lease after the request; undefined if the key is free */
   #examineChange(lease: Lease, after: Lease | undefined): void {
     const change = changeBetween(lease, after);
-    if (change === undefined) return;
+    if (change === undefined || isOffer(lease)) return;
     // A counter is no lock: Laravel's rate limiter adds a key with the value 0, and increments it.
     if (after !== undefined && isCount(lease, after)) return;
     if (this.#has('force')) {

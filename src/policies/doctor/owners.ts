@@ -2,7 +2,7 @@ import type { ByteString } from '../../base/byte-string.ts';
 import { limits } from '../../base/limits.ts';
 import { findMinimumHoldMs, isMinimumHold } from '../../base/minimum-hold.ts';
 import { collectionOf } from '../../keyspace/collections/packed.ts';
-import { grantedAtMs } from '../../keyspace/grant.ts';
+import { grantedAtMs, hasKeptId } from '../../keyspace/grant.ts';
 import { type Lease, NEVER } from '../../keyspace/lease.ts';
 import type { Call } from './call.ts';
 import { looksRandom, mayContainRandom } from './random-owners.ts';
@@ -58,6 +58,7 @@ export function ownersOf(lease: Lease): readonly ByteString[] {
 /** Returns whether the owner has declared that it leaves this lease to expire. */
 export function isKept(lease: Lease): boolean {
   if (lease.type !== 'string' || lease.expiresAtMs === NEVER) return false;
+  if (hasKeptId(lease)) return true;
   return isMinimumHold(lease.value, lease.expiresAtMs - grantedAtMs(lease));
 }
 
