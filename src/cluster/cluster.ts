@@ -252,6 +252,7 @@ export class Cluster {
 
   linkDown(nodeId: number, direction: LinkDirection): void {
     this.health.linkDown(nodeId, direction);
+    if (direction === 'incoming') this.copies.forget(nodeId);
   }
 
   /** Called every tick. */

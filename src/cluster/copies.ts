@@ -89,7 +89,7 @@ export class Copies {
     });
   }
 
-  /** Forgets a node's report, because the node may have come back with other data. */
+  /** Forgets a node's report, because the node may come back with other data. */
   forget(nodeId: number): void {
     this.#reports.delete(nodeId);
     this.#emptyIds.delete(nodeId);

@@ -1,4 +1,5 @@
 import fs from 'node:fs';
+import { pathToFileURL } from 'node:url';
 
 /*
  * Node loads this module into each process of the product before its own code (`--import`). It
@@ -23,8 +24,16 @@ export interface Interruption {
 const startMsMax = 1_200;
 
 const { clockFile, interruption }: ProcessFaults = JSON.parse(process.env.CARELESS_FAULTS ?? '{}');
+await skipFirstMinute();
 if (clockFile !== undefined) shiftClock(clockFile);
 if (interruption !== undefined) interrupt(interruption);
+
+/** A run is too short to wait for it, and its locks all have a time to live that protects them. */
+async function skipFirstMinute(): Promise<void> {
+  const program = pathToFileURL(process.argv[1] ?? '');
+  const { limits } = await import(new URL('../dist/base/limits.js', program).href);
+  limits.recoveryMinuteMs = 0;
+}
 
 function shiftClock(file: string): void {
   const { now } = Date;

@@ -26,6 +26,8 @@ export class SimTransport implements TransportPort {
   readonly #instance: string;
   readonly #crashes: CrashDetector;
   readonly #queued = new Map<number, RaftPacket[]>();
+  /** The peers that know this process. As with TCP, no message overtakes its first handshake. */
+  readonly #greetedIds = new Set<number>();
   /** The latest handshake data of each peer. */
   readonly #hellos = new Map<number, PeerHello>();
 
@@ -53,6 +55,7 @@ export class SimTransport implements TransportPort {
   send(nodeId: number, packet: Packet): boolean {
     const { network, nodeId: self } = this.#options;
     if (packet.kind !== 'raft') return network.sendStream(self, nodeId, packet);
+    if (!this.#greetedIds.has(nodeId)) return false;
     const queued = this.#queued.get(nodeId);
     const sent = this.#options.encodesMessages ? throughBytes(packet) : packet;
     if (queued === undefined) this.#queued.set(nodeId, [sent]);
@@ -110,6 +113,7 @@ export class SimTransport implements TransportPort {
     const hello = peer.events.hello();
     this.#hellos.set(hello.nodeId, hello);
     this.#crashes.linkUp(hello.nodeId, peer.#instance, direction);
+    if (direction === 'dialled') this.#greetedIds.add(hello.nodeId);
     if (direction === 'dialled') this.events.onLink(hello.nodeId, 'up', hello);
     else this.events.onIncoming?.(hello, 'up');
   }
