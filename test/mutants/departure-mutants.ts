@@ -36,12 +36,12 @@ export const departureMutants: readonly Mutant[] = [
   }),
   mutant('remote-release-keeps-wait', "another node's release leaves its owner's wait", {
     file: waiting,
-    from: 'if (!hasFreedNothing || ',
-    to: 'if (true || ',
+    from: '(reply.value !== 0 || ',
+    to: '(true || ',
   }),
   mutant('release-ends-next-wait', "a release that frees a lease ends its owner's next wait", {
     file: waiting,
-    from: 'if (!hasFreedNothing || ',
-    to: 'if (',
+    from: '(reply.value !== 0 || ',
+    to: '(',
   }),
 ];

@@ -49,8 +49,8 @@ export const leaseMutants: readonly Mutant[] = [
       },
       {
         file: 'src/partition/partition.ts',
-        from: 'this.#keyspace.drop();\n        this.#expiredCount = 0;',
-        to: 'this.#expiredCount = 0;',
+        from: 'this.#keyspace.drop();\n        this.policies.endedOwners',
+        to: 'this.policies.endedOwners',
       },
     ],
   },
