@@ -67,6 +67,11 @@ export const timing = {
   clockJitterMs: 20,
   /** A measurement of a peer's clock counts for this long. */
   clockSampleMs: 5_000,
+  /**
+   * A peer's message that is this early proves a suspension. With the allowance for a second of
+   * drift, that reveals each suspension of `lateMs`.
+   */
+  suspensionMs: 700,
   /** A waiter with `QUEUE` has this long to claim its turn (`execution/places.ts`). */
   offerMs: 2_000,
   /** The lease of such an offer, which ends it if the leader fails. */

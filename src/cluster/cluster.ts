@@ -598,6 +598,8 @@ export interface ClusterDependencies
   readonly settings?: SharedSettings | undefined;
   readonly masterNames?: MemberSettingsOptions['masterNames'];
   readonly readWallMs?: PeerClocksOptions['readWallMs'];
+  readonly startId?: PeerClocksOptions['startId'];
+  readonly onSuspended?: PeerClocksOptions['onSuspended'];
   readonly answerOf?: PeerQuestionsOptions['answerOf'];
   readonly onLeftOut?: ((notice: LeftOutNotice) => void) | undefined;
   /** Receives the report of another node; see `reportDelay`. */

@@ -6,7 +6,7 @@ import type { LeftOutNotice } from './left-out.ts';
 import type { MemberMemory } from './member-memory.ts';
 import { type Claim, isClaim } from './member-record.ts';
 import type { SettingsReport, SettingValues } from './member-settings.ts';
-import type { ClockProbe, ClockReading } from './peer-clocks.ts';
+import type { ClockProbe, ClockReading, ClockStamp } from './peer-clocks.ts';
 import type { PeerAnswer, PeerQuestion } from './peer-questions.ts';
 import type { SettingsProposal } from './setting-changes.ts';
 
@@ -33,7 +33,7 @@ export type ControlMessage =
   /** To every node: a question about its connections. And the answer. */
   | ({ readonly kind: 'question' } & PeerQuestion)
   | ({ readonly kind: 'answer' } & PeerAnswer)
-  /** To every node: a request for its wall clock. And the answer. */
+  /** To every node: a request for its clocks. And the answer. */
   | ({ readonly kind: 'clock-probe' } & ClockProbe)
   | ({ readonly kind: 'clock-reading' } & ClockReading)
   /** To a node that is back: a reply has ignored its subscribers. */
@@ -117,10 +117,12 @@ export function encodeControl(message: ControlMessage): Buffer {
       break;
     case 'clock-probe':
       writer.varint(message.probedAtMs);
+      writeStamps(writer, [message.probed]);
       break;
     case 'clock-reading':
       writer.varint(message.probedAtMs);
       writer.varint(message.wallMs);
+      writeStamps(writer, [message.probed, message.answered]);
       break;
     case 'delay':
       writer.varint(message.delayMs);
@@ -185,10 +187,11 @@ export function decodeControl(body: Buffer): ControlMessage {
     return { kind: 'answer', nodeId, questionId, numbers: readRest(reader, () => reader.varint()) };
   }
   if (code === kindCodes['clock-probe']) {
-    return { kind: 'clock-probe', nodeId, probedAtMs: reader.varint() };
+    return { kind: 'clock-probe', nodeId, probedAtMs: reader.varint(), ...readStamps(reader) };
   }
   if (code === kindCodes['clock-reading']) {
-    return { kind: 'clock-reading', nodeId, probedAtMs: reader.varint(), wallMs: reader.varint() };
+    const [probedAtMs, wallMs] = [reader.varint(), reader.varint()];
+    return { kind: 'clock-reading', nodeId, probedAtMs, wallMs, ...readStamps(reader) };
   }
   if (code === kindCodes.maxmemory) {
     return { kind: 'maxmemory', nodeId, bytesMax: reader.varint() };
@@ -204,6 +207,21 @@ function readRest<Item>(reader: ByteReader, readItem: () => Item): readonly Item
   const items: Item[] = [];
   while (!reader.done) items.push(readItem());
   return items;
+}
+
+function writeStamps(writer: ByteWriter, stamps: readonly (ClockStamp | undefined)[]): void {
+  for (const stamp of stamps) {
+    if (stamp === undefined) return;
+    writer.string(stamp.origin);
+    writer.varint(stamp.monotonicMs);
+  }
+}
+
+function readStamps(reader: ByteReader): Pick<ClockReading, 'probed' | 'answered'> {
+  const [probed, answered] = readRest(reader, () => {
+    return { origin: reader.string(), monotonicMs: reader.varint() };
+  });
+  return { ...(probed && { probed }), ...(answered && { answered }) };
 }
 
 function writeLogEnd(

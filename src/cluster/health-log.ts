@@ -1,6 +1,5 @@
 import { lastErrorsField } from '../base/last-error.ts';
 import type { Log } from '../base/log.ts';
-import { type ClockComparison, compareClocks } from '../commands/server/clock-comparison.ts';
 import {
   type ClusterGroup,
   type ClusterNode,
@@ -14,6 +13,7 @@ import {
 } from '../commands/server/cluster-view.ts';
 import type { Partition } from '../partition/partition.ts';
 import { NO_REPLICA, nodeOf } from '../raft/types.ts';
+import { type ClockComparison, compareClocks } from './peer-clocks.ts';
 
 /** Longer than a restart takes, so that restarting a node causes no warnings on the others. */
 const checksUntilDegraded = 5;

@@ -194,6 +194,8 @@ class SendingNode implements Origin {
       partition: 0,
       answer: { kind: 'roll-call' },
     } as const;
+    // A suspended node would answer that its requests are new, unless it learns the time first.
+    cluster.probeClock?.(this.nodeId);
     cluster.sendReply(this.nodeId, encodeResponse(call));
   }
 

@@ -4,6 +4,7 @@ import type { Cluster } from '../cluster/cluster.ts';
 import { publicClusterId } from '../cluster/cluster-identity.ts';
 import { type DiskTimes, isStalled } from '../cluster/health-report.ts';
 import { isInAnyConfiguration } from '../cluster/membership.ts';
+import { compareClocks, findPeerTokenWarning } from '../cluster/peer-clocks.ts';
 import type { UsersFileState } from '../commands/server/cluster-view.ts';
 import {
   type ClusterGroup,
@@ -196,6 +197,10 @@ export function clusterView(options: {
     },
     predecessors: () => cluster.predecessors,
     clockCorrectionMs: () => cluster.clocks.correctionMs,
+    clockWarnings: (nodes) => ({
+      clockWarning: compareClocks(nodes).warning,
+      peerTokenWarning: findPeerTokenWarning(nodes, nodeId),
+    }),
     nodes: () => nodesOf(cluster, partitions, nodeId),
     groups: () => partitions.map((partition) => groupOf(partition, cluster, partitions.length - 1)),
     blockingReasons: (id) => {

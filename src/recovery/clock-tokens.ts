@@ -9,10 +9,10 @@ export const tokensPerMs = 250;
 export const epochMs = Date.UTC(2026, 0, 1);
 
 /**
- * A later clock counts as wrong. Lua prints only 14 digits exactly, and the token of this time
- * leaves room for more grants below 10^14 than a partition ever makes.
+ * A later clock counts as wrong. Scripts print 15 digits exactly, so a release may raise this time
+ * up to 2150. But one grant with a clock just before it puts tokens ahead until then.
  */
-export const clockMsMax = Date.UTC(2038, 6, 1);
+export const clockMsMax = Date.UTC(2050, 0, 1);
 
 /** Returns the token of a Unix time. It is negative before 2026. */
 export function clockTokenAt(wallMs: number): number {

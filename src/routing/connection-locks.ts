@@ -212,6 +212,13 @@ export class ConnectionLocks {
     }
   }
 
+  /** Keeps `releaseAll` from releasing the current locks, whose holders may still be working. */
+  leaveToExpire(): void {
+    for (const locks of this.#bySession.values()) {
+      for (const lock of locks.values()) lock.promisedMs = Number.POSITIVE_INFINITY;
+    }
+  }
+
   /** Extends the locks that are due, and closes the connections that can't rely on their locks. */
   tick(nowMs: number): void {
     this.#nowMs = nowMs;

@@ -87,6 +87,8 @@ export class Router {
   readonly partitions: PartitionMap;
   readonly waits: ClientWaits;
   readonly pool: SharePool = { pipeliningCount: 0 };
+  /** Closes the clients' sockets that have no session of their own; see `noteSuspension`. */
+  onSuspended: (() => void) | undefined;
   readonly #options: RouterOptions;
   readonly #cluster: PeerPort;
   readonly #execution: Execution;
@@ -364,6 +366,18 @@ export class Router {
     if (answer.kind === 'forgotten') this.#noteGap(fromNodeId, id);
     else if (answer.kind === 'roll-call') this.#rollAnswers.noteCall(fromNodeId, id);
     else this.#queues[partition]?.receive(id, answer);
+  }
+
+  /**
+   * Makes a machine that was suspended look as if it had crashed. Its connections can't stay open,
+   * because TCP may deliver their old commands seconds after the machine has resumed.
+   */
+  noteSuspension(): void {
+    const { server, turn } = this.#options;
+    this.#pauses.noteSuspension(turn.nowMs);
+    this.#connectionLocks.leaveToExpire();
+    for (const { connection } of server.sessions.all()) connection.close('this node was suspended');
+    this.onSuspended?.();
   }
 
   /** Called when the link to a node breaks. Requests and replies in flight may be lost. */

@@ -151,6 +151,10 @@ export class HttpPort {
     this.#announce = undefined;
   }
 
+  closeConnections(): void {
+    for (const server of this.#servers) server.closeAllConnections();
+  }
+
   /**
    * Stops accepting connections. Requests in progress end when the listener of the client port
    * closes their sessions.
@@ -164,9 +168,7 @@ export class HttpPort {
     const sweep = setInterval(() => {
       for (const server of this.#servers) server.closeIdleConnections();
     }, sweepMs);
-    const deadline = setTimeout(() => {
-      for (const server of this.#servers) server.closeAllConnections();
-    }, graceMs);
+    const deadline = setTimeout(() => this.closeConnections(), graceMs);
     await Promise.all(serversClosed);
     clearInterval(sweep);
     clearTimeout(deadline);

@@ -134,6 +134,7 @@ async function start(options: Opened): Promise<RunningServer> {
   const stopChecks = stopChecksOf(sources.cluster, log);
   const isSettling = (): boolean => running.router.isSettling;
   http?.serve({ listener: listeners.main, turn, isSettling, sources, checks, stopChecks });
+  running.router.onSuspended = () => http?.closeConnections();
   const folder = config.text('dir');
   const folderWatch = new FolderWatch({ folder, onLost: (failure) => running.fail(failure) });
   const stopSampling = repeatEvery(sampleMs, () => server.observer.sample(performance.now()));

@@ -1,6 +1,7 @@
 import { asyncWaitMutants } from './async-wait-mutants.ts';
 import { classes } from './classes.ts';
 import { clientMutants } from './client-mutants.ts';
+import { clockMutants } from './clock-mutants.ts';
 import { connectionMutants } from './connection-mutants.ts';
 import { containmentMutants } from './containment-mutants.ts';
 import { copyMutants } from './copy-mutants.ts';
@@ -48,6 +49,7 @@ export const mutants: readonly Mutant[] = [
   ...copyMutants,
   ...departureMutants,
   ...pollerMutants,
+  ...clockMutants,
   ...doctorMutants,
   ...containmentMutants,
 ];

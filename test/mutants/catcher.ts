@@ -17,6 +17,8 @@ export function openCatcher(options: CatcherOptions): Promise<RunSeed> {
   if (options.catcher === 'copies') return openCopies();
   if (options.catcher === 'pollers') return openPollers();
   if (options.catcher === 'user-starts') return openUserStarts();
+  if (options.catcher === 'suspension') return openSuspension();
+  if (options.catcher === 'flushed-fence') return openFlushedFence();
   if (options.catcher === 'departures') return openDepartures();
   if (options.catcher === 'story' && options.story) return openStory(options.story);
   if (options.catcher === 'comparison') return openComparison(options);
@@ -79,6 +81,16 @@ async function openPollers(): Promise<RunSeed> {
 async function openUserStarts(): Promise<RunSeed> {
   const { runUserStarts } = await import('../server/user-starts.ts');
   return catcherOf(runUserStarts);
+}
+
+async function openSuspension(): Promise<RunSeed> {
+  const { runSuspension } = await import('../sim/scenarios/suspension.ts');
+  return catcherOf(runSuspension);
+}
+
+async function openFlushedFence(): Promise<RunSeed> {
+  const { runFlushedFence } = await import('../sim/scenarios/flushed-fence.ts');
+  return catcherOf(runFlushedFence);
 }
 
 async function openRecovery(): Promise<RunSeed> {

@@ -105,7 +105,7 @@ test('a leap after a wrong clock may put tokens ahead, but never to 15 digits', 
   const kindsFrom = (token: number, leapMs: number) =>
     kindsAfter([grant('a', token, 20), grant('b', 2, 40)], { ...actions, leapTimesMs: [leapMs] });
   expect(kindsFrom(10 ** 13, 6)).toEqual([]);
-  expect(kindsFrom(10 ** 14, 6)).toEqual(['token ahead of the clock']);
+  expect(kindsFrom(10 ** 15, 6)).toEqual(['token ahead of the clock']);
   for (const leapMs of [4, 30]) {
     expect(kindsFrom(10 ** 13, leapMs)).toEqual(['token', 'token ahead of the clock']);
   }

@@ -7,13 +7,13 @@ test('the floor grows by 250,000 per second since 2026', () => {
   expect(tokenFloorAt(nowMs)).toBe(365 * 86_400 * 250_000);
 });
 
-test('the last floor leaves room for 2^40 grants with 14 digits', () => {
-  const floor = tokenFloorAt(Date.UTC(2038, 6, 1));
-  expect(floor).toBeGreaterThan(9e13);
-  expect(floor + 2 ** 40).toBeLessThan(1e14);
+test('the last floor leaves room for 2^40 grants with 15 digits', () => {
+  const floor = tokenFloorAt(Date.UTC(2050, 0, 1));
+  expect(floor).toBeGreaterThan(1.8e14);
+  expect(floor + 2 ** 40).toBeLessThan(1e15);
 });
 
-test.each([0, Date.UTC(2025, 11, 31), Date.UTC(2038, 6, 2), Date.UTC(9_000, 0, 1)])(
+test.each([0, Date.UTC(2025, 11, 31), Date.UTC(2050, 0, 2), Date.UTC(9_000, 0, 1)])(
   'a clock that shows %i gives no floor, and a warning',
   (wallMs) => {
     expect(tokenFloorAt(wallMs)).toBe(0);

@@ -29,8 +29,10 @@ test('backups of one cluster can be restored in any order', () => {
   expect(firstRestoredToken(newer)).toBeGreaterThan(firstRestoredToken({ ...saved, nowMs }));
 });
 
-test('tokens have 14 digits until 2038', () => {
-  expect(firstRestoredToken({ ...saved, nowMs: Date.UTC(2038, 0, 1) })).toBeLessThan(1e14);
+test('a restore in 2049 follows the clock, with 15 digits', () => {
+  const nowMs = Date.UTC(2049, 11, 31);
+  expect(firstRestoredToken({ ...saved, nowMs })).toBe(clockToken(nowMs));
+  expect(`${clockToken(nowMs)}`).toHaveLength(15);
 });
 
 test.each([0, Date.UTC(9_000, 0, 1)])('a clock that shows %i is refused', (nowMs) => {
@@ -62,8 +64,8 @@ test.each([
   }
 });
 
-test('with a clock after 2038, a restore needs a token from its operator', () => {
-  const nowMs = Date.UTC(2040, 0, 1);
+test('with a clock after 2049, a restore needs a token from its operator', () => {
+  const nowMs = Date.UTC(2050, 0, 2);
   expect(() => firstRestoredToken({ ...saved, nowMs })).toThrow(/or pass --tokens-above/);
   expect(firstRestoredToken({ ...saved, nowMs, tokensAbove: 2e14 })).toBe(2e14);
 });

@@ -465,7 +465,8 @@ describe('the connection of a lock with SESSION', () => {
       cluster.run(ttlMs);
       ask(cluster, 'FLUSHDB');
       cluster.run(2 * ttlMs);
-      expect([plainReply(outcome), client.isOpen]).toEqual([2, true]);
+      // The floor of KFENCE has token 2.
+      expect([plainReply(outcome), client.isOpen]).toEqual([3, true]);
     });
   });
 

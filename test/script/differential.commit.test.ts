@@ -48,9 +48,16 @@ function withExponents(text: string): string {
   return text.replace(/(?<![\d.:])\d{18,19}(?!\d)/g, (digits) => formatGeneral(+digits, 17, false));
 }
 
+/** Redis rounds an integer of 15 digits to 14, whereas Fencepost keeps a token exact. */
+function withRoundedTokens(text: string): string {
+  return text.replace(/(?<![\d.:])[1-9]\d{14}(?![\d.])/g, (all) => formatGeneral(+all, 14, false));
+}
+
 /** Lua 5.1 merges the constants 0 and -0 of a function into one. */
 function withoutZeroSigns(text: string): string {
-  return withoutLastDigits(withExponents(text).replace(/-(0(?![\d.ex])|inf)/g, '$1'));
+  return withoutLastDigits(
+    withRoundedTokens(withExponents(text)).replace(/-(0(?![\d.ex])|inf)/g, '$1'),
+  );
 }
 
 /**

@@ -235,3 +235,27 @@ describe('a number passed to a command', () => {
     expect(run(`return redis.call("echo", ${number})`)).toEqual(bulk(text));
   });
 });
+
+describe('a token of 15 digits', () => {
+  const token = '189345600000001';
+
+  it.each([
+    'tostring(token)',
+    'token .. ""',
+    'string.format("%s", token)',
+    'string.format("%d", token)',
+    'string.format("%q", token):sub(2, -2)',
+    'table.concat({token})',
+    'string.rep(token, 1)',
+    '(string.gsub("x", "x", token))',
+    '(string.gsub("x", "x", {x = token}))',
+    'cjson.encode(token)',
+    'cjson.encode({[token + 0.5] = 1, [token] = 2}):match("(%d+)\\":2")',
+    'tostring(cjson.decode(cjson.encode({t = token})).t)',
+    'tostring(cmsgpack.unpack(cmsgpack.pack(token)))',
+    'struct.pack("c0", token)',
+    'select(2, pcall(assert, false, token)):match("%d+$")',
+  ])('keeps every digit in %s', (expression) => {
+    expect(run(`local token = ${token} return ${expression}`)).toEqual(bulk(token));
+  });
+});

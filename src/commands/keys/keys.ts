@@ -39,6 +39,7 @@ import {
   SUBCOMMAND_KEY,
 } from '../command.ts';
 import type { KeyContext } from '../context.ts';
+import { fenceEarlierTokens } from '../locks/fence.ts';
 
 /** redis.io/commands/del */
 const del: Command = {
@@ -452,16 +453,18 @@ const flushdb: Command = {
 
 /** ASYNC and SYNC behave identically: the server replies once the keys are deleted. */
 function flush(
-  { keyspace, meter }: KeyContext,
+  context: KeyContext,
   [, mode = 'SYNC', ...more]: readonly ByteString[],
   databases: readonly number[],
 ): Reply {
   if (more.length > 0 || !['ASYNC', 'SYNC'].includes(asciiUpper(mode))) return SYNTAX_ERROR;
+  const { keyspace, meter } = context;
   for (const each of databases) {
     for (const db of [each, keyspace.committed.hiddenDatabaseOf(each)]) {
       if (keyspace.size(db) > 0) keyspace.flush(db, meter);
     }
   }
+  fenceEarlierTokens(context, databases);
   return OK;
 }
 

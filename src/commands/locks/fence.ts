@@ -2,10 +2,11 @@ import { NEVER } from '../../keyspace/lease.ts';
 import { ONE, ZERO } from '../../resp/reply.ts';
 import { NOT_AN_INTEGER, parseInteger } from '../arguments.ts';
 import { type Command, ONE_KEY } from '../command.ts';
+import { type KeyContext, ownsAllKeys } from '../context.ts';
 
 /**
- * The hidden key with the smallest token that KFENCE accepts for any resource. A restore sets it,
- * because resources may have seen any token of the old cluster after the backup.
+ * The hidden key with the smallest token that KFENCE accepts for any resource. A restore and a
+ * flush set it, because KFENCE then no longer knows which of the earlier tokens are stale.
  */
 export const fenceFloorKey = 'fence-floor:';
 
@@ -22,7 +23,8 @@ export const kfence: Command = {
   group: 'lease',
   since: 'fencepost 0.1.0',
   summary:
-    'Returns 1, or 0 if KFENCE has seen a larger token for this resource since the last flush.',
+    'Returns 1, or 0 if KFENCE has seen a larger token for this resource, or if the token is ' +
+    'from before the last flush or restore.',
   complexity: 'O(1)',
   arguments: [
     { name: 'resource', type: 'key' },
@@ -45,3 +47,17 @@ export const kfence: Command = {
     return ONE;
   },
 };
+
+/** Makes KFENCE reject all tokens so far in these databases, which have just been flushed. */
+export function fenceEarlierTokens(context: KeyContext, databases: readonly number[]): void {
+  const { keyspace } = context;
+  // A resource's lock may be in another partition. Without the clock, that one counts on its own,
+  // so a floor from here could reject its new tokens for good.
+  if (!keyspace.tokensFollowClock && !ownsAllKeys(context)) return;
+  const floor = `${keyspace.nextToken}`;
+  // A new server without the clock has no earlier token, and still counts from 1.
+  if (floor === '1') return;
+  for (const db of databases) {
+    keyspace.putInternal(keyspace.committed.hiddenDatabaseOf(db), fenceFloorKey, floor, NEVER);
+  }
+}

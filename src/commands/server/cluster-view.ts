@@ -146,6 +146,11 @@ export interface ClusterView {
   predecessors?(): readonly string[];
   /** Returns what to add to this node's wall clock to get the time of most nodes. */
   clockCorrectionMs?(): number;
+  /** Describes the wrong clocks among these nodes; see `cluster/peer-clocks.ts`. */
+  clockWarnings?(nodes: readonly ClusterNode[]): {
+    readonly clockWarning: string | undefined;
+    readonly peerTokenWarning: string | undefined;
+  };
   /** Sorted by node ID. */
   nodes(): readonly ClusterNode[];
   /** Sorted by partition, starting with partition 0. */

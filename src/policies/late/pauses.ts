@@ -66,6 +66,8 @@ export class Pauses {
   /** Whether a node that may lead still runs 0.11.0. */
   mayMeetLastRelease = false;
   #settling: Settling = { kind: 'settled' };
+  /** When the node learned that its clock had stood still. Earlier requests have no date. */
+  #suspendedMs = Number.NEGATIVE_INFINITY;
   #longPause: LongPause = { kind: 'none' };
   #longStallEndMs = Number.NEGATIVE_INFINITY;
   /** When the node has started, last ticked or noticed a pause; undefined on a single node. */
@@ -105,6 +107,12 @@ export class Pauses {
     if (stalledMs > longStallMs) this.#longStallEndMs = nowMs;
   }
 
+  /** The node settles, because old requests may wait in connections that it has yet to accept. */
+  noteSuspension(nowMs: number): void {
+    this.#suspendedMs = nowMs;
+    this.#settling = afterPause(this.#settling);
+  }
+
   isSettling(nowMicros: number): boolean {
     this.#notePause(nowMicros);
     return this.#settling.kind !== 'settled';
@@ -121,6 +129,9 @@ export class Pauses {
   judge(request: JudgedRequest, share: { readonly hasHungUp: boolean }, nowMs: number): void {
     const { delay } = request;
     const { earliestMs } = delay;
+    if (earliestMs <= this.#suspendedMs && 'caller' in request.work) {
+      return delay.adopt({ sinceIndex: 0, hasHungUp: true });
+    }
     const ageMs = nowMs - earliestMs;
     // A client such as `nc -N` ends its input at once, and nothing can overtake it so quickly.
     if (ageMs <= timing.pauseMs) return;

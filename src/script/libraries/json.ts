@@ -9,7 +9,7 @@ import {
   toLuaFunction,
   truncateToInt64,
 } from '../lua/native-function.ts';
-import { formatGeneral, parseNumber } from '../lua/number-text.ts';
+import { formatGeneral, formatNumber, parseNumber } from '../lua/number-text.ts';
 import { coerceToNumber } from '../lua/operations.ts';
 import { LuaTable, tableBytes } from '../lua/table.ts';
 import {
@@ -248,7 +248,10 @@ class JsonWriter {
       if (allowed === 'null') return 'null';
     }
     this.#machine.step(Number.isSafeInteger(value) ? 1 : slowSteps);
-    return formatGeneral(value, this.#machine.json.numberPrecision, false);
+    const { numberPrecision } = this.#machine.json;
+    // Only a script that has lowered the precision wants a token rounded.
+    if (numberPrecision === 14) return formatNumber(value);
+    return formatGeneral(value, numberPrecision, false);
   }
 
   #quoted(value: string): string {

@@ -5,9 +5,12 @@ import { upToNul } from './value.ts';
  * rounds up and C rounds to the even digit.
  */
 
-/** Formats a number like Lua 5.1, with `%.14g` (luaconf.h, LUAI_NUMFFORMAT). */
+/**
+ * Formats a number like Lua 5.1, with `%.14g` (luaconf.h, LUAI_NUMFFORMAT). But an integer of 15
+ * digits keeps them all, because tokens have that many from 2038 on.
+ */
 export function formatNumber(value: number): string {
-  if (Number.isInteger(value) && Math.abs(value) < 1e14) {
+  if (Number.isInteger(value) && Math.abs(value) < 1e15) {
     return Object.is(value, -0) ? '-0' : `${value}`;
   }
   return formatGeneral(value, 14, false);

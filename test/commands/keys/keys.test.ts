@@ -93,7 +93,7 @@ describe('database-wide commands', () => {
     expect(text(partition.runLine('DBSIZE'))).toBe(':0');
   });
 
-  test('flushing an empty database has no effect', () => {
+  test('flushing a server that has granted no token has no effect', () => {
     const partition = new OnePartition();
     const before = partition.keyspace.committed.stateDigest;
     partition.runLine('FLUSHALL');
@@ -106,7 +106,8 @@ describe('database-wide commands', () => {
     partition.advanceClock(1);
     partition.runLine('KLOCK a me 1000');
     partition.runLine('FLUSHALL');
-    expect(text(partition.runLine('KLOCK a me 1000'))).toBe(':2');
+    // The floor of KFENCE takes a token in each of the 16 databases.
+    expect(text(partition.runLine('KLOCK a me 1000'))).toBe(':18');
   });
 
   test('RANDOMKEY eventually returns every key', () => {

@@ -36,6 +36,36 @@ test('KFENCE keeps its tokens apart from keys, until the database is flushed', (
   expect(ask(partition, 'KFENCE disk 6')).toBe(':0');
   ask(partition, 'FLUSHDB');
   expect(ask(partition, 'KFENCE disk 6')).toBe(':1');
-  ask(partition, 'FLUSHALL');
-  expect(ask(partition, 'KFENCE disk 5')).toBe(':1');
+});
+
+function lock(partition: OnePartition, owner: string): string {
+  return ask(partition, `KLOCK job ${owner} 60000`).slice(1);
+}
+
+test.each(['FLUSHDB', 'FLUSHALL'])('after %s, KFENCE rejects every earlier token', (flush) => {
+  const partition = new OnePartition();
+  for (const owner of ['first', 'second', 'third']) {
+    const token = lock(partition, owner);
+    expect(ask(partition, `KFENCE disk ${token}`)).toBe(':1');
+    ask(partition, flush);
+    expect(ask(partition, `KFENCE disk ${token}`)).toBe(':0');
+    expect(ask(partition, `KFENCE unseen ${token}`)).toBe(':0');
+    expect(ask(partition, 'DBSIZE')).toBe(':0');
+  }
+});
+
+test('a flush fences the holders of a database in which KFENCE has seen no token', () => {
+  const partition = new OnePartition();
+  const token = lock(partition, 'first');
+  ask(partition, 'FLUSHDB');
+  expect(ask(partition, `KFENCE disk ${token}`)).toBe(':0');
+  ask(partition, 'SELECT 1');
+  expect(ask(partition, `KFENCE disk ${token}`)).toBe(':1');
+});
+
+test('a flush rejects no token of another partition that counts without the clock', () => {
+  const partition = new OnePartition({ owns: (keys) => keys.length < 2 });
+  lock(partition, 'first');
+  ask(partition, 'FLUSHDB');
+  expect(ask(partition, 'KFENCE disk 1')).toBe(':1');
 });

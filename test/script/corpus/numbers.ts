@@ -56,7 +56,7 @@ return tostring(math.sqrt(-1))
 %%
 return tostring(1e15)
 %%
-return tostring(123456789012345)
+return tostring(1234567890123450)
 %%
 return tostring(-0)
 %%
@@ -70,7 +70,7 @@ return tostring(0.1)
 %%
 return tostring(1/3)
 %%
-return tostring(100000000000000)
+return tostring(1000000000000000)
 %%
 return tostring(99999999999999)
 %%
@@ -86,9 +86,9 @@ math.random(2,1)
 %%
 math.random(1,2,3)
 %%
-return tostring(12345.678e10)
+return tostring(12345.678e11)
 %%
-return tostring(1e14).." "..tostring(123456.789).." "..tostring(1e-5).." "..tostring(123e-7)
+return tostring(1e13).." "..tostring(123456.789).." "..tostring(1e-5).." "..tostring(123e-7)
 %%
 return tostring(1234567890123.25)
 %%

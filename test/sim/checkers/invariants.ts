@@ -42,7 +42,7 @@ export const generalInvariants = [
   'tokens never decrease',
   'tokens increase by one',
   'no token is granted twice',
-  'a token has at most 14 digits',
+  'a token has at most 15 digits',
   "a new token is above its leader's clock",
   'a leader skips lost tokens at once',
   'an extension keeps owner and token',
@@ -269,6 +269,11 @@ type ScenarioInvariant =
   | 'a start replaces exactly the users whose lines have changed'
   | 'a start revives no removed password'
   | 'a start stores a changed requirepass'
+  | 'only a suspended node says so'
+  | 'a suspended node closes its connections'
+  | "a suspended node's old commands end no newer lease"
+  | 'KFENCE rejects the tokens from before a flush'
+  | 'KFENCE accepts the newest token'
   | 'a replaced cluster stays dead'
   | 'a drill never stops production'
   | 'every node dials a new member';

@@ -351,6 +351,6 @@ function ownersIn(lease: Lease): string {
 /** Most simulated clients use database 0, whose keys have no prefix. */
 function nameOf(db: number, key: string, partition = 0): string {
   if (db === 0) return key;
-  // Every partition has its own records of the guard, under the same names.
-  return key.startsWith('guard ') ? `${partition}/${db}:${key}` : `${db}:${key}`;
+  // Every partition has its own records of the guard and floor of KFENCE, under the same names.
+  return /^(guard |fence-floor:)/.test(key) ? `${partition}/${db}:${key}` : `${db}:${key}`;
 }

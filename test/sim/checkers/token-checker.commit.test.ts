@@ -61,7 +61,7 @@ test('a grant that commits after a dropped turn is checked against the time of t
 });
 
 test('a token of 15 digits is rejected', () => {
-  expect(committing(10 ** 14 + 1, absurdMs)).toThrow('a token has at most 14 digits');
+  expect(committing(10 ** 15 + 1, absurdMs)).toThrow('a token has at most 15 digits');
 });
 
 test('a leader must skip lost tokens before its next grant', () => {

@@ -53,7 +53,7 @@ export class TokenChecker {
     const { lastToken: afterToken, lostToken } = leader;
     leader.lastToken = lastToken;
     if (lastToken <= afterToken) return;
-    check(lastToken <= shortTokenMax, 'a token has at most 14 digits', () => `${lastToken}`);
+    check(lastToken <= shortTokenMax, 'a token has at most 15 digits', () => `${lastToken}`);
     leader.bursts.push({ afterToken, lastToken, floor: documentedFloorAt(wallMs), lostToken });
   }
 

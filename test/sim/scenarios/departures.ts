@@ -1,9 +1,7 @@
-import type { Reply } from '../../../src/resp/reply.ts';
 import { Prng } from '../../harness/prng.ts';
 import { check } from '../checkers/violation.ts';
 import type { SimNode } from '../world/sim-node.ts';
-import { SimSocket } from '../world/sim-socket.ts';
-import { QuietCluster } from './quiet-cluster.ts';
+import { Caller, QuietCluster } from './quiet-cluster.ts';
 
 /*
  * Holders and waiters leave in each possible way. A holder whose connection breaks doesn't notice,
@@ -27,26 +25,6 @@ export async function runDepartures(seed: number): Promise<void> {
   for (let count = 0; count < 4; count += 1) await leaveBeforeToken(cluster, prng);
   await cancelWait(cluster, prng);
   await releaseEarlierJob(cluster, prng);
-}
-
-/** A connection that stays open between its requests. */
-class Caller {
-  readonly #cluster: QuietCluster;
-  readonly socket: SimSocket;
-
-  constructor(cluster: QuietCluster, prng: Prng, node: SimNode = prng.pick(cluster.nodes)) {
-    const { scheduler } = cluster.world;
-    this.#cluster = cluster;
-    const findProcess = () => node.process;
-    this.socket = new SimSocket({ scheduler, prng, delayMicrosMax: 0, findProcess, events: {} });
-  }
-
-  async ask(...args: readonly string[]): Promise<Reply | undefined> {
-    const replies: Reply[] = [];
-    this.socket.send(args, (reply) => replies.push(reply));
-    for (let ms = 0; ms < 1_000 && replies.length === 0; ms += 1) await this.#cluster.wait(1);
-    return replies[0];
-  }
 }
 
 interface Holder {

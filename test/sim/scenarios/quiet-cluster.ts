@@ -1,10 +1,12 @@
 import { partitionOfSlot, slotOf } from '../../../src/keyspace/slot.ts';
 import type { Reply } from '../../../src/resp/reply.ts';
+import type { Prng } from '../../harness/prng.ts';
 import type { Invariant } from '../checkers/invariants.ts';
 import { check } from '../checkers/violation.ts';
 import type { Knobs, Profile } from '../profile.ts';
 import { advance } from '../run.ts';
 import type { SimNode } from '../world/sim-node.ts';
+import { SimSocket } from '../world/sim-socket.ts';
 import { forgetTransports, replaceTransport } from '../world/sim-transport.ts';
 import { World } from '../world/world.ts';
 import { quietProfileOf } from './latency.ts';
@@ -89,5 +91,25 @@ export class QuietCluster {
   ): Promise<void> {
     const reply = await this.ask(node, args);
     check(reply?.kind === kind, invariant, () => `${args.join(' ')}: ${JSON.stringify(reply)}`);
+  }
+}
+
+/** A connection that stays open between its requests. */
+export class Caller {
+  readonly #cluster: QuietCluster;
+  readonly socket: SimSocket;
+
+  constructor(cluster: QuietCluster, prng: Prng, node: SimNode = prng.pick(cluster.nodes)) {
+    const { scheduler } = cluster.world;
+    this.#cluster = cluster;
+    const findProcess = () => node.process;
+    this.socket = new SimSocket({ scheduler, prng, delayMicrosMax: 0, findProcess, events: {} });
+  }
+
+  async ask(...args: readonly string[]): Promise<Reply | undefined> {
+    const replies: Reply[] = [];
+    this.socket.send(args, (reply) => replies.push(reply));
+    for (let ms = 0; ms < 1_000 && replies.length === 0; ms += 1) await this.#cluster.wait(1);
+    return replies[0];
   }
 }

@@ -58,7 +58,7 @@ export function foundersOf({ nodeCount }: Profile): ReadonlyMap<number, string> 
   return new Map(ids.map((id) => [id, addressOf(id)]));
 }
 
-/** Tokens follow only a clock between 2026 and 2038. */
+/** Tokens follow only a clock between 2026 and 2050. */
 const plausibleWallMs = Date.UTC(2030, 0, 1);
 
 export type NodeState = 'down' | 'opening' | 'up';

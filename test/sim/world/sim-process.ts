@@ -30,6 +30,7 @@ import type { Append } from '../../../src/store/log-format.ts';
 import { CheckPhases } from '../../harness/check-phases.ts';
 import { Prng } from '../../harness/prng.ts';
 import type { Circumstances } from '../checkers/certainty.ts';
+import { check } from '../checkers/violation.ts';
 import { redlockKeys } from '../checkers/vote-checker.ts';
 import type { Profile } from '../profile.ts';
 import type { Scheduler } from './scheduler.ts';
@@ -238,6 +239,7 @@ export class SimProcess implements DiskUser {
       turn: this.#loop.turn,
       ...(this.#cluster && { cluster: this.#cluster.peers }),
     });
+    watchSuspensions(this.#router, clock);
     this.#engine = new Engine({
       partitions,
       store,
@@ -538,6 +540,7 @@ export class SimProcess implements DiskUser {
       memoryBytesMax: () => 2 ** 30,
       store: watchSnapshots(store, observer, () => this.#alive),
       monotonicMs: () => clock.monotonicMs,
+      readWallMs: () => Math.max(0, clock.wallMs),
       diskTimes: () => this.#engine?.diskTimes ?? emptyStatus.diskTimes,
       horizon: this.#loop.turn.horizon,
       beginTurn: () => this.#loop.begin(),
@@ -628,6 +631,15 @@ export class SimProcess implements DiskUser {
   }
 }
 
+function watchSuspensions(router: Router, clock: SimClock): void {
+  const noteSuspension = router.noteSuspension.bind(router);
+  router.noteSuspension = () => {
+    check(clock.unreportedCount > 0, 'only a suspended node says so', () => 'a false alarm');
+    clock.unreportedCount -= 1;
+    noteSuspension();
+  };
+}
+
 function configOf(profile: Profile): Config {
   const settings = {
     'unique-owners': profile.hasUniqueOwners ? redlockKeys.join(' ') : '',
@@ -653,7 +665,7 @@ function timeLimitOf(prng: Prng): TimeLimit {
 function loopClock({ scheduler, nodeId, clock }: ProcessOptions): TurnLoopClock {
   const prng = new Prng(scheduler.nowMicros + nodeId);
   let extraMicros = 0;
-  let micros = scheduler.nowMicros;
+  let micros = clock.runningMicros;
   let { monotonicMs } = clock;
   return {
     get micros() {
@@ -662,10 +674,10 @@ function loopClock({ scheduler, nodeId, clock }: ProcessOptions): TurnLoopClock 
     get monotonicMs() {
       return monotonicMs;
     },
-    peekMicros: () => scheduler.nowMicros + extraMicros,
+    peekMicros: () => clock.runningMicros + extraMicros,
     update: () => {
       if (prng.oneIn(longCommandOneIn)) extraMicros += limits.turnMicrosMax;
-      micros = scheduler.nowMicros + extraMicros;
+      micros = clock.runningMicros + extraMicros;
       monotonicMs = clock.monotonicMs;
     },
   };

@@ -3,8 +3,8 @@ import {
   clockCorrectionMs,
   compareClocks,
   findPeerTokenWarning,
-} from '../../../src/commands/server/clock-comparison.ts';
-import { nodeOf } from './cluster-server.ts';
+} from '../../src/cluster/peer-clocks.ts';
+import { nodeOf } from '../commands/server/cluster-server.ts';
 
 const nodesOf = (offsets: readonly (number | undefined)[], warningIds: readonly number[] = []) =>
   offsets.map((clockOffsetMs, at) =>
