@@ -26,6 +26,7 @@ import {
   writePages,
   zooKeeperLines,
 } from './pages.ts';
+import { measureQueue } from './queue.ts';
 import { measureReconnects } from './reconnects.ts';
 import { measureRecovery, type RecoveryResult } from './recovery.ts';
 import { costTable, ratiosOf, recoveryTable, throughputTable } from './report.ts';
@@ -57,8 +58,9 @@ async function run(options: BenchOptions): Promise<boolean> {
     print(`\n${table(await measureDistance(options))}\n`);
     return true;
   }
-  if (options.parts === 'waits' || options.parts === 'reconnects') {
-    const measure = options.parts === 'waits' ? measureWaits : measureReconnects;
+  if (options.parts === 'waits' || options.parts === 'queue' || options.parts === 'reconnects') {
+    const parts = { waits: measureWaits, queue: measureQueue, reconnects: measureReconnects };
+    const measure = parts[options.parts];
     print(`\n${table(await measure(options, progress))}\n`);
     return true;
   }

@@ -35,6 +35,7 @@ export interface BenchOptions {
     | 'failover'
     | 'distance'
     | 'waits'
+    | 'queue'
     | 'reconnects'
     | 'doctor'
     | 'docs'
@@ -83,6 +84,7 @@ export const usage = `npm run bench -- [options]
   --distance           measure only locks in a cluster with one distant node, with and without
                        --preferred-leaders (Linux only)
   --waits              measure only the idle cost and a failover with up to 64,000 waits
+  --queue              measure only what QUEUE and FINAL cost, beside their targets
                        (--seconds 5; Linux only)
   --reconnects         measure only how soon a saturated server admits 3,000 clients
   --doctor             measure only workers that release late, with and without the guard,
@@ -122,6 +124,7 @@ const flags = {
   failover: { type: 'boolean', default: false },
   distance: { type: 'boolean', default: false },
   waits: { type: 'boolean', default: false },
+  queue: { type: 'boolean', default: false },
   reconnects: { type: 'boolean', default: false },
   doctor: { type: 'boolean', default: false },
   holds: { type: 'string' },
@@ -204,6 +207,7 @@ function partsOf(
   if (values.failover) return 'failover';
   if (values.distance) return 'distance';
   if (values.waits) return 'waits';
+  if (values.queue) return 'queue';
   if (values.reconnects) return 'reconnects';
   if (values.doctor) return 'doctor';
   if (values.single || values.recovery) return 'single';

@@ -1,10 +1,11 @@
 import { assertNever } from '../../src/base/errors.ts';
+import { wakeMark } from '../../src/base/wake-channel.ts';
 import { enterScript, leaveScript, loadRedlockScripts } from '../comparison/scripts.ts';
 import { releaseScript, sha1Hex } from '../harness/request.ts';
 
 /* The requests with which libraries acquire and release a free lock, for benchmark and budget. */
 
-export type PairName = 'set' | 'klock' | 'redlock' | 'redisson';
+export type PairName = 'set' | 'klock' | 'queue' | 'redlock' | 'redisson';
 
 export interface Pair {
   /** The scripts to load first. */
@@ -28,6 +29,8 @@ export interface HoldNames {
 }
 
 const ttlMs = '30000';
+const channel = `${wakeMark}0f8fad5b-d9cb-469f-a165-70867728950e`;
+const lastToken = '99999999999999';
 const one = /^:1$/;
 
 export function pairOf(name: PairName): Pair {
@@ -36,6 +39,8 @@ export function pairOf(name: PairName): Pair {
       return setPair();
     case 'klock':
       return klockPair;
+    case 'queue':
+      return queuePair;
     case 'redlock':
       return redlockPair();
     case 'redisson':
@@ -61,6 +66,21 @@ const klockPair: Pair = {
   steps: [
     { argsOf: ({ key, owner }) => ['KLOCK', key, owner, ttlMs], expected: /^:[1-9]/ },
     { argsOf: ({ key, owner }) => ['KUNLOCK', key, owner], expected: one },
+  ],
+};
+
+/**
+ * The requests are prepared before their tokens are known. A larger token releases the lease at the
+ * same cost, but replies 0.
+ */
+const queuePair: Pair = {
+  scripts: [],
+  steps: [
+    {
+      argsOf: ({ key, owner }) => ['KLOCK', key, owner, ttlMs, 'QUEUE', '0', 'NOTIFY', channel],
+      expected: /^:[1-9]/,
+    },
+    { argsOf: ({ key, owner }) => ['KUNLOCK', key, owner, 'FINAL', lastToken], expected: /^:0$/ },
   ],
 };
 

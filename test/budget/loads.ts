@@ -18,6 +18,7 @@ export interface LoadPlan extends SmallClusterOptions {
 export const plans = {
   'SET NX and release script': { pair: 'set', nodeCount: 1 },
   KLOCK: { pair: 'klock', nodeCount: 1 },
+  'KLOCK with QUEUE and FINAL': { pair: 'queue', nodeCount: 1 },
   "Redisson's lock": { pair: 'redisson', nodeCount: 1 },
   'node-redlock, one address': { pair: 'redlock', nodeCount: 3 },
   'node-redlock, list of three': { pair: 'redlock', nodeCount: 3, isList: true },

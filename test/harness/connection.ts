@@ -50,6 +50,8 @@ const messageStart =
  * kept for `takeMessages`.
  */
 export class Connection {
+  /** Receives published messages, which are otherwise kept in `messages`. */
+  onMessage: ((message: ByteString) => void) | undefined;
   readonly #socket: Socket;
   #waiting: Waiting[] = [];
   #received: ByteString = '';
@@ -191,6 +193,7 @@ export class Connection {
     this.#isRejected ||= reply.startsWith('-ERR max number of clients');
     const waiting = messageStart.test(reply) ? undefined : this.#waiting.shift();
     if (waiting !== undefined) waiting.resolve(reply);
+    else if (this.onMessage !== undefined) this.onMessage(reply);
     else if (this.#messages.length < messageCountMax) this.#messages.push(reply);
   }
 
