@@ -11,7 +11,7 @@ const fence = mutantsOf('flushed-fence');
 
 /** Mutants for a node whose clocks have stood still, and for the floor that a flush sets. */
 export const clockMutants: readonly Mutant[] = [
-  suspension('suspension-unnoticed', 'a node never notices that it was suspended', {
+  suspension('node-misses-suspension', 'a node never notices that it was suspended', {
     file: 'src/cluster/peer-clocks.ts',
     from: 'earlyMs < timing.suspensionMs',
     to: 'true',

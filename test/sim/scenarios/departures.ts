@@ -81,7 +81,9 @@ async function leaveBeforeToken(cluster: QuietCluster, prng: Prng): Promise<void
 }
 
 async function cancelWait(cluster: QuietCluster, prng: Prng): Promise<void> {
-  const { key, leader, nodes } = cluster;
+  const { leader, nodes } = cluster;
+  // On the earlier key, a lease of this owner has expired, so the doctor would suspect its release.
+  const key = `${cluster.key}cancelled`;
   await cluster.ask(leader, ['KLOCK', key, 'holder', '60000']);
   await new Caller(cluster, prng).ask('KLOCK', key, 'waiter', '60000', 'WAIT', '60000');
   await cluster.ask(prng.pick(nodes), ['KUNLOCK', key, 'waiter']);
@@ -91,8 +93,8 @@ async function cancelWait(cluster: QuietCluster, prng: Prng): Promise<void> {
 
 /** An owner already waits for its next job when the release of its earlier job arrives. */
 async function releaseEarlierJob(cluster: QuietCluster, prng: Prng): Promise<void> {
-  const { key, leader, nodes } = cluster;
-  const other = `${key}other`;
+  const { leader, nodes } = cluster;
+  const [key, other] = [`${cluster.key}earlier`, `${cluster.key}other`];
   await cluster.ask(leader, ['KLOCK', key, 'worker', '60000']);
   await cluster.ask(leader, ['KLOCK', other, 'holder', '60000']);
   const wait = ['KMLOCK', '2', key, other, 'worker', '60000', 'WAIT', '60000'];
