@@ -221,7 +221,9 @@ export class RequestStream {
   #date(delay: Delay): void {
     if (delay.datedMicros === undefined) return;
     const seen = this.#options.seenIndexesOf(this.#context);
-    delay.patientIndex = seen.patientIndexAt(this.#origin.toOwnMs(delay.datedMicros));
+    const datedMs = this.#origin.toOwnMs(delay.datedMicros);
+    delay.datedIndex = seen.indexAt(datedMs);
+    delay.patientIndex = seen.patientIndexAt(datedMs);
   }
 
   /** Only this node knows the reason of an error that it has created. */

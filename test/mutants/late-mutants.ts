@@ -112,16 +112,20 @@ export const lateMutants: readonly Mutant[] = [
     from: overdue,
     to: 'ageMs > limits.leaderWaitMs &&',
   }),
-  compared(
+  ...told('a pause of 0.7 s makes no command late', [
     'short-pause-is-late',
-    'a command is late after a short pause while its client waits',
-    2,
-    {
-      file: pauses,
-      from: `${overdue} wasKept`,
-      to: 'true',
-    },
-  ),
+    'a command is late before 0.9 s while its client waits',
+    pauses,
+    overdue,
+    '',
+  ]),
+  ...told('a busy leader makes no command late', [
+    'slow-reply-is-late',
+    'a command is late without a pause or a lost leader',
+    pauses,
+    '&& wasKept',
+    '',
+  ]),
   {
     name: 'first-pause-unnoticed',
     breaks: "a command is not late if the pause has begun before its node's first tick",
@@ -458,6 +462,13 @@ export const lateMutants: readonly Mutant[] = [
   ),
   ...told(
     'any other dropped command gets LATE',
+    [
+      'unseen-lease-reads-nil',
+      'an acquisition gets nil for an older lease that its node has missed',
+      rule,
+      'delay.datedIndex',
+      '0',
+    ],
     ['set-get-reads-nil', 'a dropped SET NX GET reports success', taken, '|| options.get', ''],
     [
       'plain-set-reads-nil',

@@ -8,6 +8,7 @@ export const lateStories = {
   'a release is late after a second without a leader': waitForLeader,
   'a release is late if its own leader was cut off for a second': cutOffLeader,
   'a refusal does not end the wait for a leader': refuseMidway,
+  'a pause of 0.7 s makes no command late': pauseBriefly,
   'a busy leader makes no command late': queueOnBusyLeader,
   'a release ignores the writes from before its client could move on': grantEarly,
   'a leader of the last release gets no date, and keeps its limit': meetLastRelease,
@@ -63,6 +64,15 @@ function refuseMidway(): void {
   cluster.settle().heal();
   cluster.run(1_500);
   assertReplies([acquired, released], 'OK LATE');
+}
+
+function pauseBriefly(): void {
+  const cluster = start();
+  const [first, second] = [cluster.node(3).open(), cluster.node(3).open()];
+  cluster.run(100).freeze(3);
+  const answers = cluster.run(700).resume(3, () => [first.say(lock), second.say('DEL k')]);
+  cluster.run(500);
+  assertReplies(answers, 'OK 1');
 }
 
 /** Large replies fill the link, so the leader keeps a further read and the release after it. */
@@ -147,11 +157,25 @@ function keepError(): void {
     assertReplies(race({ fault: 'frozen', ...steps }), steps.delayed.map(() => 'LATE').join(' '));
   const script = ['EVAL', "return redis.call('set', KEYS[1], 'a', 'nx')", '1', 'k'];
   const others = ['SET k a NX GET', 'SET k a', 'MSETNX k a', 'KMLOCK 1 k a 60000', script];
-  assertLate({ delayed: [...others, 'KLOCK k a 60000 GET'], meanwhile: rivalsTurn });
+  assertLate({
+    delayed: [...others, 'KLOCK k a 60000 GET', 'KLOCK k a 60000 QUEUE 0'],
+    meanwhile: rivalsTurn,
+  });
   // No other owner has held the lock during the delay.
   assertLate({ delayed: [lock], meanwhile: [lock, 'DEL k'] });
   assertLate({ delayed: ['SET k 0 NX EX 60'], meanwhile: ['INCR k', 'DEL k'] });
   assertLate({ before: rivalsTurn, delayed: [lock], meanwhile: ['INCR k', 'DEL k'] });
+  // The rival's turn is over before the request arrives, but the node hasn't heard of that.
+  const cluster = start();
+  const client = cluster.node(3).open();
+  cluster.stall(3);
+  for (const command of rivalsTurn) send(cluster.run(100), 1, command);
+  cluster.run(300);
+  const abandoned = client.say(lock);
+  client.connection.endInput();
+  cluster.run(500).heal();
+  cluster.run(1_000);
+  assertReplies([abandoned], 'LATE');
   // The owner holds the lock.
   assertLate({ delayed: ['KLOCK k a 60000'], meanwhile: [...rivalsTurn, 'KLOCK k a 60000'] });
 }

@@ -55,6 +55,8 @@ export class Delay {
   patientIndex = 0;
   /** See `LateMark`. Only the leader of a forwarded request has it. */
   datedMicros: number | undefined = undefined;
+  /** The highest committed index that this leader knew at that time. */
+  datedIndex = 0;
   /** The index of an entry that follows or contains its run on this node. */
   ranIndex = 0;
 

@@ -102,7 +102,7 @@ export function noteRun(
 /** Returns the reply to a taken lock, if the dropped request could have got it meanwhile. */
 function findRefusal(
   { writes, keyspace, late }: { writes: RecentWrites; keyspace: Keyspace; late: Late },
-  { work, command }: FinishedRequest,
+  { work, command, delay }: FinishedRequest,
   changes: readonly KeyChange[],
 ): Reply | undefined {
   if (work.kind !== 'command' || command === undefined) return undefined;
@@ -111,7 +111,9 @@ function findRefusal(
   const isFree = changes.length > 0 && changes.every(({ before }) => before === undefined);
   if (reply === undefined || !isFree) return undefined;
   const [, key = '', owner = ''] = work.args;
-  const acquisition = { db: work.db, key, owner, sinceIndex: late.sinceIndex };
+  // A node that was cut off hasn't heard of the leases that ended before the request arrived.
+  const sinceIndex = Math.max(late.sinceIndex, delay.datedIndex);
+  const acquisition = { db: work.db, key, owner, sinceIndex };
   return writes.ended.hadOtherOwner(keyspace.committed, acquisition) ? reply : undefined;
 }
 

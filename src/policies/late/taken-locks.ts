@@ -37,7 +37,7 @@ export function findTakenReply(name: ByteString, { args }: CommandWork): Reply |
 /** An owner's attempt to take a lock that is free by now. */
 interface Acquisition extends Place {
   readonly owner: ByteString;
-  /** See `LateMark`. */
+  /** The leases that ended up to this log index are older than the delay. */
   readonly sinceIndex: number;
 }
 

@@ -120,6 +120,16 @@ describe('ReplyChecker', () => {
     expect(checkWith(bad)).toThrow('has a margin of');
   });
 
+  test('nil needs a holder since the start of the pause that has kept the acquisition', () => {
+    const request = requestOf(acquire, 'own', { sha1Hex: () => '' });
+    const refuse = (datedAtMicros: number) => () => {
+      const span = { datedAtMicros, readAtMicros: 2_000_000, answeredAtMicros: 2_100_000 };
+      new ReplyChecker(heldUntil500().book).check(request, { kind: 'null' }, span);
+    };
+    expect(refuse(400_000)).not.toThrow();
+    expect(refuse(600_000)).toThrow('only a held lock rejects an acquisition');
+  });
+
   test('accepts replies that match the state at some moment since the request', () => {
     const history = heldUntil500();
     history.check(read, bulk('x'), 300, 400, 'redis');

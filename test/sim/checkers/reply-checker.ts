@@ -1,3 +1,4 @@
+import { timing } from '../../../src/base/timing.ts';
 import { findHold, holdersOf } from '../../../src/keyspace/holders.ts';
 import type { Lease } from '../../../src/keyspace/lease.ts';
 import type { Reply } from '../../../src/resp/reply.ts';
@@ -24,6 +25,18 @@ export type Answer =
 export interface Span {
   readonly readAtMicros: number;
   readonly answeredAtMicros: number;
+  /** The request's arrival, or the start of the pause in which it has arrived. */
+  readonly datedAtMicros?: number;
+}
+
+/**
+ * Returns the time in which a refused acquisition must have met a holder. If the request may be
+ * late, that time begins at its date, because a paused node can't tell when the request arrived.
+ */
+export function spanOfRefusal(span: Span): Span {
+  const { readAtMicros, answeredAtMicros, datedAtMicros = readAtMicros } = span;
+  const mayBeLate = answeredAtMicros - datedAtMicros > 1_000 * timing.pauseMs;
+  return mayBeLate ? { readAtMicros: datedAtMicros, answeredAtMicros } : span;
 }
 
 const roundingMs = 3;
@@ -48,7 +61,9 @@ export class ReplyChecker {
   check(request: Request, reply: Reply, span: Span): Answer {
     if (reply.kind === 'error') return answerOfError(request, reply.text);
     const { operation } = request;
-    const { readAtMicros, answeredAtMicros } = span;
+    const isRefusal = reply.kind === 'null' || (reply.kind === 'integer' && reply.value === 0);
+    const { readAtMicros, answeredAtMicros } =
+      isRefusal && operation.kind === 'acquire' ? spanOfRefusal(span) : span;
     const versions = this.#book.versionsBetween(operation.key, readAtMicros, answeredAtMicros);
     const explained = (invariant: Invariant, fits: (version: Version) => boolean): void => {
       check(versions.some(fits), invariant, () => {
@@ -61,7 +76,7 @@ export class ReplyChecker {
       return { kind: 'seen' };
     }
     const { owner } = operation;
-    if (reply.kind === 'null' || (reply.kind === 'integer' && reply.value === 0)) {
+    if (isRefusal) {
       if (operation.kind === 'acquire') {
         const others = ({ lease }: Version): boolean =>
           lease !== undefined && findHold(lease, owner) === undefined;

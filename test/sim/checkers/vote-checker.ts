@@ -5,7 +5,7 @@ import { recordNameOf } from '../../../src/policies/redlock/vote-record.ts';
 import { stringsOf } from '../clients/collection-request.ts';
 import type { Invariant } from './invariants.ts';
 import type { LeaseBook } from './lease-book.ts';
-import type { Span } from './reply-checker.ts';
+import { type Span, spanOfRefusal } from './reply-checker.ts';
 import { check } from './violation.ts';
 
 /** A lock whose owner is the member of a sorted set. */
@@ -89,7 +89,9 @@ export class VoteChecker {
   /** Checks the refusal of an owner's first request through a node. */
   refused({ key, owner }: Claim, span: Span): void {
     if (this.#uncounted.has(owner)) return;
-    const hasRival = this.#leasesIn(key, span).some((lease) => ownerOf(lease) !== owner);
+    const hasRival = this.#leasesIn(key, spanOfRefusal(span)).some(
+      (lease) => ownerOf(lease) !== owner,
+    );
     check(hasRival, 'only a rival refuses a first vote', () => owner);
   }
 

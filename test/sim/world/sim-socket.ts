@@ -430,7 +430,10 @@ export class SimSocket implements Socket {
     const isUncertain = reply.kind === 'error' && reply.text.startsWith('UNCERTAIN ');
     if (!isUncertain) request.settledAtMicros = scheduler.nowMicros;
     checkCertainty(request.args, reply, seen);
-    const span = { readAtMicros: request.readAtMicros, answeredAtMicros: scheduler.nowMicros };
+    const { arrivesAtMicros, readAtMicros, pauses } = request;
+    const pause = pauses.find(({ untilMicros }) => untilMicros >= arrivesAtMicros);
+    const datedAtMicros = Math.min(arrivesAtMicros, pause?.fromMicros ?? arrivesAtMicros);
+    const span = { datedAtMicros, readAtMicros, answeredAtMicros: scheduler.nowMicros };
     if (request.args !== hello) onWritten?.(request, reply);
     return () => request.onReply(reply, span);
   }
