@@ -26,7 +26,10 @@ test.skipIf(lacksRelease(lastRelease))(
   async () => {
     const old = await buildRelease(lastRelease);
     const group = await NodeGroup.start({ build: old, partitionCount: 1 });
-    onTestFinished(() => group.stop());
+    onTestFinished(async ({ task }) => {
+      if (task.result?.state === 'fail') console.error(await group.diagnostics());
+      await group.stop();
+    });
     const nodes = ids.map((id) => ({ host: '127.0.0.1', port: group.portOf(id) }));
     const callers = await Callers.start(old, { nodes });
     const cluster = new ChangingCluster(old, callers, (id, ...args) => group.ask(id, ...args));
