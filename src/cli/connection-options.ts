@@ -76,6 +76,7 @@ export function withConnectionOptions(
     fileOption('cacert', 'trust the certificate authority in this file'),
     fileOption('cert', 'present this client certificate'),
     fileOption('key', 'use this private key for the client certificate'),
+    option('--sni <name>', "connect with TLS, and use this name instead of the host's"),
     option(
       '--timeout <duration>',
       'how long to wait for a reply, in ms unless you add a unit',
@@ -109,7 +110,7 @@ export function withClientOptions(command: Command): Command {
 }
 
 /** The options that choose a server and log in to it. */
-export const serverFlags = /^--(node|url|host|port|user|requirepass-file|tls|cacert|cert|key)$/;
+export const serverFlags = /^--(node|url|host|port|user|requirepass-file|tls|cacert|cert|key|sni)$/;
 
 /**
  * Returns the options for the server that the user has typed, as a suffix for a suggested command,
@@ -152,6 +153,7 @@ export interface TlsFlags {
   readonly cacert?: string | undefined;
   readonly cert?: string | undefined;
   readonly key?: string | undefined;
+  readonly sni?: string | undefined;
 }
 
 /** The values of these options. */
@@ -267,23 +269,24 @@ export function ownSettings(flags: Texts, warn: (message: string) => void = () =
  *
  * @throws FencepostError if a file can't be read, or the variable is invalid
  */
-function tlsOptions({ tls, cacert, cert, key }: TlsFlags): ConnectionOptions | undefined {
-  const hasFile = [cacert, cert, key].some((path) => path !== undefined);
-  const choice = tls ?? process.env[tlsVariable] ?? (hasFile ? 'yes' : 'no');
+function tlsOptions(flags: TlsFlags): ConnectionOptions | undefined {
+  const { tls, cacert, cert, key, sni } = flags;
+  const impliesTls = [cacert, cert, key, sni].some((value) => value !== undefined);
+  const choice = tls ?? process.env[tlsVariable] ?? (impliesTls ? 'yes' : 'no');
   if (!/^(yes|no)$/i.test(choice)) {
     const problem = `argument must be 'yes' or 'no', got '${choice}'`;
     throw new FencepostError('BAD_OPTION', `${tlsVariable}: ${problem}`);
   }
   if (choice.toLowerCase() === 'no') {
-    if (!hasFile) return undefined;
-    const problem = `${tlsVariable} is 'no', but --cacert, --cert and --key need TLS`;
+    if (!impliesTls) return undefined;
+    const problem = `${tlsVariable} is 'no', but --cacert, --cert, --key and --sni need TLS`;
     throw new FencepostError('BAD_OPTION', problem);
   }
-  return readTlsFiles({ cacert, cert, key });
+  return readTlsFiles(flags);
 }
 
 /** @throws FencepostError if a file can't be read or used */
-export function readTlsFiles({ cacert, cert, key }: TlsFlags): ConnectionOptions {
+export function readTlsFiles({ cacert, cert, key, sni }: TlsFlags): ConnectionOptions {
   const read = (path: string | undefined) => {
     try {
       return path === undefined ? undefined : { path, content: readFileSync(path) };
@@ -292,7 +295,7 @@ export function readTlsFiles({ cacert, cert, key }: TlsFlags): ConnectionOptions
     }
   };
   const files = { ca: read(cacert), cert: read(cert), key: read(key) };
-  return forFlag('TLS', () => parseTlsFiles(files));
+  return { ...forFlag('TLS', () => parseTlsFiles(files)), ...(sni && { servername: sni }) };
 }
 
 /**

@@ -13,8 +13,14 @@ export function addPatterns(text: string, patterns: readonly string[]): string {
   const escaped = patterns.map((pattern) =>
     pattern.replace(/\\.|[\s\\]/gs, (found) => (found.length === 1 ? `\\${found}` : found)),
   );
-  return [text, ...escaped].filter((part) => part !== '').join(' ');
+  const unquoted = [text, ...escaped]
+    .join(' ')
+    .replace(inCurlyQuotes, (_, inner: string) => inner.replace(/(?<!\\) /g, '\\ '));
+  return splitPatterns(unquoted).join(' ');
 }
+
+/** A word processor or a wiki puts these in place of straight quotes. */
+const inCurlyQuotes = /(?<=^|[^\\] |^ )[“”„‘’‚«]([^“”„‘’‚«»]*)[“”‘’»](?= |$)/g;
 
 export function splitPatterns(text: string): readonly string[] {
   return text.match(/(?:\\.|\S)+/gs) ?? [];

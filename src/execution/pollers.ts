@@ -131,15 +131,18 @@ export class Pollers {
             dryRunsLeft-- > 0 &&
             policies.wouldAcquire(this.#context, { db, args }, lease));
         if (!isRefused || this.isLastTry(request, waiting)) continue;
-        (lock ?? this.#add(name))?.noteRefused(partition.monotonicMs);
+        (lock ?? this.#add(name)).noteRefused(partition.monotonicMs);
       }
     }
     this.#timedOut.delete(findOwner(request) ?? '');
   }
 
-  /** Returns undefined if there is no room. The lock's queue then never pauses. */
-  #add(name: string): PolledLock | undefined {
-    if (this.#locks.size >= limits.polledLockCountMax) return undefined;
+  /** A full table forgets its oldest lock, whose next refusal adds it again. */
+  #add(name: string): PolledLock {
+    if (this.#locks.size >= limits.polledLockCountMax) {
+      const [oldest = ''] = this.#locks.keys();
+      this.#locks.delete(oldest);
+    }
     const lock = new PolledLock();
     this.#locks.set(name, lock);
     return lock;

@@ -90,6 +90,9 @@ export class HttpServer extends Server {
     this.#responses.delete(socket);
     this.#responses.set(socket, current);
     current.push(response);
+    // Hono's adapter accepts only the shortest form of an IPv6 address.
+    const { host } = request.headers;
+    if (host?.startsWith('[')) request.headers.host = URL.parse(`http://${host}`)?.host ?? host;
     if (/[%\\]/.test(request.url ?? ''))
       request.url = request.url?.replace(lockPath, acceptableName);
     // A release also runs after its client has left. A closed socket keeps the addresses once read.

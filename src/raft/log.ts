@@ -89,7 +89,7 @@ export class RaftLog {
 
   /**
    * Copies the payloads of the committed entries up to `index` into the log's own memory. A payload
-   * arrives as a view of a larger buffer, such as Node's pool of 8 KiB, and would keep all of it
+   * arrives as a view of a larger buffer, such as Node's pool of 64 KiB, and would keep all of it
    * alive until the log is compacted.
    */
   pack(index: Index): void {

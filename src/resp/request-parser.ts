@@ -165,7 +165,7 @@ export class RequestParser {
       return;
     }
     const more = chunk.subarray(0, length);
-    if (restCount <= length) this.#begin(Buffer.concat([this.#rest(), more]), restCount + length);
+    if (restCount <= length) this.#begin(copyOf(this.#rest(), more), restCount + length);
     else this.#append(more);
   }
 
@@ -180,7 +180,7 @@ export class RequestParser {
   keepRest(): void {
     if (!this.#borrowed) return;
     const rest = this.#rest();
-    if (rest.length > 0) this.#begin(Buffer.from(rest), rest.length);
+    if (rest.length > 0) this.#begin(copyOf(rest), rest.length);
   }
 
   /** Returns the next request, or undefined if it is incomplete or invalid. */
@@ -395,7 +395,7 @@ export class RequestParser {
     const end = this.#end + chunk.length;
     if (!this.#growable || end > this.#buffer.length) {
       const rest = this.#rest();
-      const grown = Buffer.allocUnsafe(2 * (rest.length + chunk.length));
+      const grown = Buffer.allocUnsafeSlow(2 * (rest.length + chunk.length));
       rest.copy(grown);
       this.#begin(grown, rest.length);
       this.#growable = true;
@@ -629,4 +629,12 @@ function isSpace(byte: number | undefined): boolean {
 /** As in Redis, vertical tabs and form feeds separate words but don't end them. */
 function endsWord(byte: number | undefined): boolean {
   return byte === SPACE || byte === LF || byte === CR || byte === TAB;
+}
+
+/** A buffer from Node's pool would keep 64 KiB alive for as long as the client waits. */
+function copyOf(first: Buffer, second?: Buffer): Buffer {
+  const copy = Buffer.allocUnsafeSlow(first.length + (second?.length ?? 0));
+  first.copy(copy);
+  second?.copy(copy, first.length);
+  return copy;
 }

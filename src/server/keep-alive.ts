@@ -59,7 +59,7 @@ export class KeepAlive {
 
   /** Watches an accepted connection until it closes. With TLS, this is the socket below it. */
   add(socket: Socket): void {
-    if (this.#seconds > 0) socket.setKeepAlive(true, this.#seconds * 1000);
+    if (this.#seconds > 0) setKeepAlive(socket, this.#seconds);
     // The socket is new, so whatever it has written is a change.
     const watch: Watch = {
       isFollowed: false,
@@ -125,7 +125,7 @@ export class KeepAlive {
     this.#seconds = seconds;
     for (const [socket, watch] of this.#watches) {
       watch.outage = undefined;
-      socket.setKeepAlive(seconds > 0, seconds * 1000);
+      setKeepAlive(socket, seconds);
     }
   }
 
@@ -191,3 +191,8 @@ const cleanCheckCount = 2;
 const checksPerKeepAlive = 30;
 const pauseMsMin = 1_000;
 const pauseMsMax = 10_000;
+
+/** Linux ignores a longer time than 32,767 s, and then uses its own default. */
+function setKeepAlive(socket: Socket, seconds: number): void {
+  socket.setKeepAlive(seconds > 0, Math.min(seconds, 32_767) * 1000);
+}

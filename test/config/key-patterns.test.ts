@@ -27,6 +27,15 @@ test('each flag is one pattern, whatever it contains', () => {
   expect(matchedBy(text)).toEqual(['my lock:1', 'größe:1', 'x,y', 'end\\']);
 });
 
+test.for(['“”', '„“', '‘’', '«»'])('a pattern in %s means the pattern inside them', ([a, b]) => {
+  const line = `${a}my lock:*${b} ${a}a:*${b}`;
+  const inFile = read({ main: `unique-owners ${line}\n` });
+  const inVariable = read({}, { FENCEPOST_UNIQUE_OWNERS: line });
+  for (const config of [inFile, inVariable])
+    expect(matchedIn(config)).toEqual(['a:1', 'my lock:1']);
+  expect(matchedBy(addPatterns('', [`${a}my lock:*${b}`]))).toEqual(['my lock:1']);
+});
+
 test('the variable and CONFIG SET separate patterns with spaces', () => {
   const config = read({}, { FENCEPOST_UNIQUE_OWNERS: ' a:*  my\\ lock:*\n' });
   expect(matchedIn(config)).toEqual(['a:1', 'my lock:1']);

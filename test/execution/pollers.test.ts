@@ -131,13 +131,18 @@ describe('a client that polls for a lock with a queue', () => {
 });
 
 /** Lets `holder` get the lock from the queue, where `next` still waits, and begin to release it. */
-function setUp(nextWait: string, attempt: (count: number) => string | undefined) {
+function setUp(
+  nextWait: string,
+  attempt: (count: number) => string | undefined,
+  earlier: readonly string[] = [],
+) {
   const cluster = new SmallCluster().lead(1);
   const say = (line: string, client: Client = cluster.node(2).open()): Answer => {
     const answer = client.say(line);
     cluster.settle();
     return answer;
   };
+  for (const line of earlier) say(line);
   say('KLOCK a first 60000');
   say('KLOCK a holder 60000 WAIT 60000');
   const next = say(nextWait);
@@ -208,6 +213,13 @@ describe("the pollers' turn", () => {
     ['a poller, if a standby is next', 'KLOCK a next:election-candidate:1 60000 WAIT 60000', poll],
   ] as const)("doesn't begin for %s", ([, nextWait, attempt]) => {
     expect(setUp(nextWait, attempt).next.reply.kind).toBe('integer');
+  });
+
+  test('begins although other locks have filled the table of polled locks', () => {
+    const countMax = vi.spyOn(limits, 'polledLockCountMax', 'get').mockReturnValue(1 as never);
+    onTestFinished(() => countMax.mockRestore());
+    const earlier = ['KLOCK b first 60000', 'KLOCK b next 60000 WAIT 60000', 'SET b poller NX'];
+    expect(plainReply(setUp(wait, poll, earlier).next)).toBe('waits');
   });
 
   test("doesn't begin for the last tries of waits that have timed out", () => {

@@ -155,6 +155,20 @@ test.each(['a/b', 'two words', 'größe/✓', 'a?b#c%d', '..a', 'try-lock'])(
   },
 );
 
+test.for(['GET', 'DELETE'])(
+  '%s with an unencoded slash looks like no free lock',
+  async (method) => {
+    await client.send('KLOCK', 'jobs/nightly', 'ann', '60000');
+    const { status, body } = await http.ask(method, '/v1/locks/jobs/nightly?owner=ann');
+    expect([status, JSON.stringify(body)]).toEqual([400, expect.stringMatching(/%2F.*-\?name=/)]);
+  },
+);
+
+test('the host may be an IPv6 address in its long form', async () => {
+  const headers = { host: `[0:0:0:0:0:0:0:1]:${http.process.port}` };
+  expect((await http.ask('GET', '/v1/locks/a', { headers })).status).toBe(404);
+});
+
 test('db selects a database', async () => {
   await http.ask('PUT', '/v1/locks/a?db=1', { body: ann });
   expect((await http.ask('GET', '/v1/locks/a')).status).toBe(404);

@@ -1,5 +1,5 @@
 import { performance } from 'node:perf_hooks';
-import { describe, expect, test } from 'vitest';
+import { describe, expect, test, vi } from 'vitest';
 import { limits } from '../../src/base/limits.ts';
 import { RequestParser } from '../../src/resp/request-parser.ts';
 import { checksRealTime, expectRealTimeBelow } from '../harness/real-time.ts';
@@ -242,6 +242,24 @@ describe('a reused buffer', () => {
       expect(parser.violation).toBeUndefined();
     },
   );
+
+  test("keeps its rest outside Node's pool, whose whole block it would keep alive", () => {
+    const parser = new RequestParser(parserLimits);
+    const ping = requestOf(['PING']);
+    const [first, second] = [Buffer.from('*1\r\n$4\r\nP'), Buffer.from(`ING\r\n${ping}${ping}`)];
+    const pooled = (['from', 'concat', 'allocUnsafe'] as const).map((name) =>
+      vi.spyOn(Buffer, name),
+    );
+    for (const chunk of [first, second]) {
+      parser.feed(chunk);
+      parser.next();
+      parser.keepRest();
+    }
+    const calls = pooled.flatMap((spy) => spy.mock.calls as unknown[]);
+    vi.restoreAllMocks();
+    expect(calls).toEqual([]);
+    expect([parser.next(), parser.next()]).toEqual([['PING'], ['PING']]);
+  });
 
   test('allows keepRest to be called twice, and after a protocol error', () => {
     const parser = new RequestParser(parserLimits);

@@ -56,6 +56,13 @@ function retransmissionsAt(ms: number): number {
 
 const hourMs = 3_600_000;
 
+test('a time beyond the limit of Linux becomes that limit', () => {
+  const setKeepAlive = vi.spyOn(Socket.prototype, 'setKeepAlive');
+  onTestFinished(() => setKeepAlive.mockRestore());
+  watched(86_400, () => undefined);
+  expect(setKeepAlive).toHaveBeenCalledWith(true, 32_767_000);
+});
+
 describe('a connection with unacknowledged data', () => {
   test.each([
     [2, 15_000],

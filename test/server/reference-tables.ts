@@ -271,9 +271,26 @@ const limitRows: Readonly<Record<string, readonly (readonly string[])[]>> = {
       refused,
     ],
     [
+      'Waits with `QUEUE`, which also count as waiting clients',
+      `${count(limits.placeCountMax)} and ${bytes(limits.placeBytesMax)} in all partitions that ` +
+        'a node leads',
+      'A new wait gets an error.',
+    ],
+    [
+      'Owners that a node remembers after a release with `FINAL`',
+      `${limits.endedOwnerMs / 60_000} minutes, and ${count(limits.endedOwnerCountMax)} owners ` +
+        `in ${bytes(20 * limits.endedOwnerCountMax)}, divided among the partitions`,
+      'The oldest are [forgotten](rare-cases.md#a-final-release-is-forgotten).',
+    ],
+    [
       "Waits with `ASYNC`, including those whose results `KPOLL` hasn't returned yet",
       `${count(limits.asyncWaitCountMax)} per connection`,
       'The client gets an error if the lock is taken.',
+    ],
+    [
+      'Locks with a queue whose polling clients a partition remembers',
+      count(limits.polledLockCountMax),
+      'The oldest is forgotten until its next refusal.',
     ],
     ['Keys that a command such as `BLPOP` can wait on', count(limits.waitedKeyCountMax), refused],
     [

@@ -44,21 +44,21 @@ export class RedisFailure extends Error {
 export function redisServerOf(given: string | undefined, flags: ClientFlags): RedisServer {
   const url = given === undefined ? undefined : parseRedisAddress(given);
   const { host = url?.host ?? '127.0.0.1', port = url?.port ?? redisPort } = flags;
-  const { cacert, cert, key, requirepassFile: file } = flags;
+  const { cacert, cert, key, sni, requirepassFile: file } = flags;
   const needsTls =
-    url?.usesTls || flags.tls || [cacert, cert, key].some((path) => path !== undefined);
+    url?.usesTls || flags.tls || [cacert, cert, key, sni].some((value) => value !== undefined);
   const inFile = file === undefined ? file : readPasswordFile(file, readFileSync, remarkOnPassword);
   const options = {
     host,
     port,
     username: flags.user ?? url?.username,
     password: flags.a ?? inFile ?? url?.password ?? process.env.REDISCLI_AUTH,
-    tls: needsTls ? readTlsFiles({ cacert, cert, key }) : undefined,
+    tls: needsTls ? readTlsFiles({ cacert, cert, key, sni }) : undefined,
   };
   const { nodes, timeoutMs } = callOptionsOf(options, flags);
   const [node] = nodes;
   if (node === undefined) throw new FencepostError('BAD_OPTION', 'Redis has no address');
-  return atAddress({ ...node, timeoutMs }, node.host, node.port);
+  return { ...node, timeoutMs };
 }
 
 /** @throws FencepostError if the text is neither a URL nor `host:port` */
@@ -179,14 +179,15 @@ export async function askRedis(server: RedisServer, words: readonly string[]): P
 type SlotRange = [first: number, last: number, master: [host: string | null, port: number]];
 
 /**
- * Hosted services choose the database by the server name, which Node.js omits by default. Masters
- * usually announce IP addresses, so their certificates may also have the name that the user gave.
+ * Hosted services choose the database by the server name. Masters usually announce IP addresses, so
+ * they get the name that the user gave, and their certificates may have that name too.
  */
 function atAddress(server: RedisServer, host: string, port: number): RedisServer {
   const { tls } = server.login;
-  const servername = [host, server.host].find((name) => isIP(name) === 0) ?? '';
+  const servername = tls?.servername ?? [host, server.host].find((name) => isIP(name) === 0) ?? '';
   const checkEither = (_name: string, certificate: PeerCertificate): Error | undefined =>
-    checkServerIdentity(server.host, certificate) && checkServerIdentity(host, certificate);
+    checkServerIdentity(tls?.servername ?? server.host, certificate) &&
+    checkServerIdentity(host, certificate);
   const named = tls && { ...tls, servername, checkServerIdentity: checkEither };
   return { ...server, host, port, login: { ...server.login, tls: named } };
 }

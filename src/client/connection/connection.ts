@@ -115,7 +115,7 @@ function connectorOptionsOf(address: string, login: Login, tuning: Tuning): Conn
 function openRedis(
   connectorOptions: ConnectorOptions,
   { username, password, database, name }: Login,
-  options: Tuning,
+  options: Tuning & Pick<RedisOptions, 'stringNumbers'>,
 ): { readonly redis: Redis; readonly connector: Connector } {
   const created: Connector[] = [];
   const redis = new Redis({
@@ -209,7 +209,8 @@ export class Connection {
     this.#logsIn = Boolean(login.username || login.password);
     const hasCertificate = Boolean(login.tls?.cert ?? login.tls?.pfx ?? login.tls?.secureContext);
     this.#user = login.username || (hasCertificate && !login.password ? undefined : 'default');
-    const opened = openRedis(connectorOptionsOf(address, login, tuning), login, tuning);
+    const options = { ...tuning, stringNumbers: true };
+    const opened = openRedis(connectorOptionsOf(address, login, tuning), login, options);
     this.#redis = opened.redis;
     this.#connector = opened.connector;
     // After a failed SELECT, ioredis would continue in database 0.
@@ -329,7 +330,7 @@ export class Connection {
 
   /** Returns the reply. Rejects with a `ReplyError`, or another error if the connection fails. */
   async send(words: Words): Promise<unknown> {
-    return decodeReply(await this.sendForBytes(words));
+    return decodeReply(await this.#sendRaw(words));
   }
 
   /**
@@ -358,7 +359,11 @@ export class Connection {
   }
 
   /** Like `send`, but returns texts in the reply as buffers. */
-  sendForBytes(words: Words): Promise<unknown> {
+  async sendForBytes(words: Words): Promise<unknown> {
+    return decodeReply(await this.#sendRaw(words), (bytes) => bytes);
+  }
+
+  #sendRaw(words: Words): Promise<unknown> {
     const [command, ...args] = words;
     const request = () => this.#redis.callBuffer(String(command), args.map(encodeArgument));
     return this.#waitFor(request, words);
@@ -451,12 +456,18 @@ export class Connection {
   }
 }
 
-/** Converts the buffers in a reply to texts, without loss. */
-function decodeReply(reply: unknown): unknown {
-  if (Buffer.isBuffer(reply)) return decodeText(reply);
-  if (Array.isArray(reply)) return reply.map(decodeReply);
+/**
+ * Converts a reply without loss. ioredis delivers texts as buffers, and integers as strings. An
+ * integer that a number would round becomes a bigint.
+ */
+function decodeReply(reply: unknown, decode: (bytes: Buffer) => unknown = decodeText): unknown {
+  if (typeof reply === 'string') {
+    return Number.isSafeInteger(Number(reply)) ? Number(reply) : BigInt(reply);
+  }
+  if (Buffer.isBuffer(reply)) return decode(reply);
+  if (Array.isArray(reply)) return reply.map((item) => decodeReply(item, decode));
   if (typeof reply !== 'object' || reply === null || reply instanceof Error) return reply;
   // ioredis makes an object of the reply to `hgetall`.
   const fields = Object.entries(reply);
-  return Object.fromEntries(fields.map(([name, value]) => [name, decodeReply(value)]));
+  return Object.fromEntries(fields.map(([name, value]) => [name, decodeReply(value, decode)]));
 }

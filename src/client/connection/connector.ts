@@ -11,7 +11,7 @@ import { Dial } from '../../dial/dial.ts';
 import { hostNames } from '../../dial/host-name.ts';
 import { isLookupProcessStarting } from '../../dial/lookup.ts';
 import { runtime, type Timer } from '../runtime.ts';
-import type { Target } from './tls-problems.ts';
+import { type Target, tlsOptionsOf } from './tls-problems.ts';
 
 /** A request to a Sentinel for the node to connect to. */
 export interface Inquiry {
@@ -117,7 +117,7 @@ export class Connector extends AbstractConnector {
     if (this.#reject === undefined) return void plain?.destroy();
     this.reached ??= target;
     // With `host`, Node.js verifies the name in the certificate.
-    const options = secure && { ...target, ...secure, ...(plain && { socket: plain }) };
+    const options = secure && { ...tlsOptionsOf(target, secure), ...(plain && { socket: plain }) };
     const secured = options && connectTls({ ...options, ...(isBun() && withoutNameCheck) });
     const socket = secured ?? plain ?? connectPlain(target);
     this.#socket = socket;

@@ -1,4 +1,4 @@
-import { connect as connectPlain, type LookupFunction } from 'node:net';
+import { connect as connectPlain, isIP, type LookupFunction } from 'node:net';
 import { type ConnectionOptions, connect as connectTls, TLSSocket } from 'node:tls';
 
 /*
@@ -9,6 +9,13 @@ import { type ConnectionOptions, connect as connectTls, TLSSocket } from 'node:t
 export type Target =
   | { readonly host: string; readonly port: number; readonly lookup?: LookupFunction }
   | { readonly path: string };
+
+/** Adds the host's name, by which a proxy may choose the server. Node.js doesn't send it itself. */
+export function tlsOptionsOf(target: Target, tls: ConnectionOptions): ConnectionOptions {
+  const host = tls.host ?? ('host' in target ? target.host : undefined);
+  const name = host === undefined || isIP(host) !== 0 ? undefined : host.replace(/\.$/, '');
+  return { ...target, ...tls, servername: tls.servername ?? name };
+}
 
 /**
  * Explains why a connection failed before the server's first reply. Returns undefined unless the
@@ -40,7 +47,7 @@ export async function findTlsProblem(
   if (!again.isSecure && !again.asksForCertificate) {
     return (await probe(target)).end === 'reply' ? NOT_TLS : undefined;
   }
-  if (!(await checksCertificates(target))) return undefined;
+  if (!(await checksCertificates(target, tls))) return undefined;
   const hasCertificate = Boolean(tls.cert || tls.pfx);
   if (hasCertificate) return "TLS failed: the server doesn't accept the client's certificate";
   return 'TLS failed: the client needs a certificate';
@@ -59,11 +66,12 @@ export async function answersPing(target: Target, tls?: ConnectionOptions): Prom
  * answer before it has seen its previous write complete, which happens on a busy machine. A reset
  * can also overtake the alert.
  */
-async function checksCertificates(target: Target): Promise<boolean> {
-  const anonymous = await probe(target, anyServer);
+async function checksCertificates(target: Target, tls: ConnectionOptions): Promise<boolean> {
+  const sameServer = { ...anyServer, servername: tls.servername };
+  const anonymous = await probe(target, sameServer);
   if (anonymous.end === 'reply' || anonymous.problem !== undefined) return true;
   // In TLS 1.2, a server that requires a certificate doesn't complete the handshake without one.
-  const older = await probe(target, { ...anyServer, maxVersion: 'TLSv1.2' });
+  const older = await probe(target, { ...sameServer, maxVersion: 'TLSv1.2' });
   if (older.asksForCertificate) return older.end === 'closed' && !older.isSecure;
   // In TLS 1.3, the client's handshake completes either way, so the request is the only evidence.
   const isOnlyTls13 = /protocol version/.test(older.problem ?? '');
@@ -95,7 +103,8 @@ function describeTlsError(failure: unknown): string | undefined {
   // The message of OpenSSL also has a source file and error numbers.
   const reason = fieldOf(failure, 'reason') || fieldOf(failure, 'message');
   const hint = code.endsWith('CERTIFICATE_REQUIRED') ? 'the client needs a certificate: ' : '';
-  return `TLS failed: ${hint}${reason}`;
+  const advice = "; give its authority as --cacert, or in a program as the option 'tls.ca'";
+  return `TLS failed: ${hint}${reason.replace(/;[^;]*--use-system-ca.*/s, advice)}`;
 }
 
 interface Probe {
@@ -112,7 +121,7 @@ function probe(target: Target, tls?: ConnectionOptions): Promise<Probe> {
     let isSecure = false;
     let asksForCertificate = false;
     try {
-      const socket = tls ? connectTls({ ...target, ...tls }) : connectPlain(target);
+      const socket = tls ? connectTls(tlsOptionsOf(target, tls)) : connectPlain(target);
       const finish = (end: Probe['end'], failure?: unknown) => {
         clearTimeout(timer);
         resolve({ end, isSecure, asksForCertificate, problem: describeTlsError(failure) });

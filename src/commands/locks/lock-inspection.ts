@@ -1,7 +1,6 @@
 import { asciiUpper, type ByteString } from '../../base/byte-string.ts';
 import { isForceKeyword } from '../../base/force-reason.ts';
 import { limits } from '../../base/limits.ts';
-import { decodeText } from '../../base/lossless-text.ts';
 import { stepsPerKey } from '../../base/meter.ts';
 import { holderOf, isAcquired } from '../../keyspace/grant.ts';
 import type { Hold, OwnedHold } from '../../keyspace/hold.ts';
@@ -269,18 +268,24 @@ function findPage(
 /** Returns whether the lock's name, or a holder's owner or client name, contains the text. */
 function mentions({ meter }: KeyContext, lease: Lease, search: string): boolean {
   const holds = isLock(lease) ? holdersOf(lease) : [{ ...lease, owner: '' }];
-  const texts = holds.flatMap((hold) => [hold.owner, holderOf(hold)?.name ?? '']);
+  const texts = holds.flatMap((hold) => [
+    hold.owner.slice(0, limits.searchedOwnerBytesMax),
+    holderOf(hold)?.name ?? '',
+  ]);
   return [lease.key, ...texts].some((text) => {
     meter.step(1 + Math.floor(text.length / searchedBytesPerStep));
     return searchTextOf(text).includes(search);
   });
 }
 
-const searchedBytesPerStep = 256;
+const searchedBytesPerStep = 32;
 
-/** In lower case, a sigma depends on its place in the word. */
+/**
+ * In lower case, a sigma depends on its place in the word. Bytes that aren't UTF-8 all look alike
+ * here, because telling them apart takes ten times as long.
+ */
 function searchTextOf(text: ByteString): string {
-  return decodeText(text).toUpperCase();
+  return Buffer.from(text, 'latin1').toString().toUpperCase();
 }
 
 /** Like `scanLeases`, without other keys. Continues after steps that have found only those. */

@@ -507,6 +507,7 @@ function ruleContext({ commands, server, meter }: CommandContext): RuleContext {
 function storeUsers(context: KeyContext, users: UserMap, known: UserMap): ErrorReply | undefined {
   for (const [name, user] of users) {
     const before = known.get(name);
+    if (before === user) continue;
     // The first ACL file may have larger users, which must not prevent a revocation.
     if (before !== undefined && refuseSize(name, before) !== undefined) continue;
     const refusal = refuseSize(name, user);

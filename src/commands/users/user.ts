@@ -218,8 +218,15 @@ function changeSelector(
     case 'nocommands':
     case '-@all':
       return { ...selector, commands: ['-@all'] };
+    // Valkey writes `alldbs` for every user. Redis' commands for arrays don't exist here.
+    case 'alldbs':
+    case '+@array':
+    case '-@array':
+      return selector;
     default:
   }
+  if (/^(db=|resetdbs$)/i.test(rule))
+    return "A user can't be limited to databases; use key patterns";
   switch (rule[0]) {
     case '~':
     case '%':

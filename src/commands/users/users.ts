@@ -115,6 +115,8 @@ export class Users {
   unapplied: () => readonly Effect[] = () => [];
   readonly #accounts = new Map<ByteString, MutableAccount>();
   readonly #changed = new Set<Account>();
+  /** Each change visits all users. This keeps an unchanged one the same object, which is cheap. */
+  readonly #parsed = new Map<ByteString, { readonly text: ByteString; readonly user: User }>();
   #stored: StoredUsers = new Map();
   #startChanges: readonly StartChange[] = [];
   #replica: Pick<CommittedState, 'list'> | undefined;
@@ -198,7 +200,10 @@ export class Users {
   /** Returns a user as partition 0 stores it, without `requirepass` and this start's changes. */
   findStored(name: ByteString): { readonly user: User | undefined; readonly version: number } {
     const lease = this.#stored.get(name);
-    return { user: lease && parseUser(lease.value), version: lease?.token ?? missingVersion };
+    return {
+      user: lease && this.#parse(name, lease.value),
+      version: lease?.token ?? missingVersion,
+    };
   }
 
   /** Returns the account if the user may log in. Clients with a certificate need no password. */
@@ -328,7 +333,8 @@ export class Users {
     );
     for (const { key } of [...meta.leases(userDb)]) if (!users.has(key)) meta.delete(userDb, key);
     for (const [name, user] of users) {
-      const text = JSON.stringify(user);
+      const known = this.#parsed.get(name);
+      const text = known?.user === user ? known.text : JSON.stringify(user);
       if (meta.peek(userDb, name)?.value !== text) meta.put(userDb, name, text, NEVER);
     }
   }
@@ -344,7 +350,15 @@ export class Users {
 
   #usersOf(stored: StoredUsers): UserMap {
     if (stored.size === 0) return this.#first;
-    return new Map([...stored].map(([name, { value }]) => [name, parseUser(value)]));
+    return new Map([...stored].map(([name, { value }]) => [name, this.#parse(name, value)]));
+  }
+
+  #parse(name: ByteString, text: ByteString): User {
+    const known = this.#parsed.get(name);
+    if (known?.text === text) return known.user;
+    const user: User = JSON.parse(text);
+    this.#parsed.set(name, { text, user });
+    return user;
   }
 
   /** Each change replaces its user, unless that would make a retired login work again. */
@@ -372,12 +386,13 @@ export class Users {
   #loginsOnlyIn(users: UserMap, others: UserMap, name: ByteString): readonly ByteString[] {
     const [user, other] = [users.get(name), others.get(name)];
     // Most users are unchanged, and comparing is cheaper than hashing.
-    if (JSON.stringify(user) === JSON.stringify(other)) return [];
+    if (user === other || JSON.stringify(user) === JSON.stringify(other)) return [];
     const excluded = new Set(loginsOf(name, other, this.sha256Hex));
     return loginsOf(name, user, this.sha256Hex).filter((id) => !excluded.has(id));
   }
 
   #update(users: UserMap): void {
+    for (const name of this.#parsed.keys()) if (!users.has(name)) this.#parsed.delete(name);
     for (const [name, account] of this.#accounts) {
       if (users.has(name)) continue;
       this.#accounts.delete(name);
@@ -390,8 +405,10 @@ export class Users {
       if (account === undefined) {
         const permissions = permissionsOf(user);
         this.#accounts.set(name, { name, user, permissions, isDeleted: false });
-      } else if (describeUser(account.user) !== describeUser(user)) {
+      } else if (account.user !== user) {
+        const isSame = describeUser(account.user) === describeUser(user);
         account.user = user;
+        if (isSame) continue;
         account.permissions = permissionsOf(user);
         this.#changed.add(account);
       }
@@ -412,10 +429,6 @@ function byName(leases: Iterable<Lease>): Map<ByteString, Lease> {
 
 function isPut(effect: Effect, db: number): effect is Extract<Effect, { kind: 'put' }> {
   return effect.kind === 'put' && effect.lease.db === db;
-}
-
-function parseUser(text: ByteString): User {
-  return JSON.parse(text);
 }
 
 /** Compares all characters, so that the time reveals nothing about the hash. */

@@ -62,6 +62,11 @@ test('call prints the first reply unchanged, whatever the command is', async () 
   );
 });
 
+test('call rounds no integer', async () => {
+  await call(['SET', 'id', '1877000000000000001']);
+  expect(await call(['INCR', 'id'])).toEqual(printed('(integer) 1877000000000000002\n'));
+});
+
 test('after --, call sends its own flags as arguments', async () => {
   expect(await call(['--', 'RPUSH', 'list', 'a', '--port', '1'])).toEqual(printed('(integer) 3\n'));
 });

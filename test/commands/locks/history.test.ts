@@ -146,3 +146,10 @@ test('KLOCKS with SEARCH finds names, owners and client names in any case', () =
   expect(['üB', 'BOB', 'bill'].map(find)).toEqual([['bob'], ['bob'], ['bob']]);
   expect(find('*')).toEqual([]);
 });
+
+test('KLOCKS with SEARCH reads only the start of a long value, which may be binary', () => {
+  const { ask } = start();
+  ask(`SET cache ${'\xff\xc3'.repeat(500)}early${'\xff'.repeat(100_000)}late PX 60000`);
+  const count = (text: string) => (ask(`KLOCKS SEARCH ${text}`) as [string, Fields[]])[1].length;
+  expect(['EARLY', 'late'].map(count)).toEqual([1, 0]);
+});

@@ -35,6 +35,11 @@ function denialOf(rules: string, request: string): string | undefined {
   return denial && `${denial.reason} ${denial.object}`;
 }
 
+test('rules of Valkey and Redis 8 work, unless they limit the databases', () => {
+  expect(userOf('on alldbs +@all -@array +@array')).toEqual(userOf('on +@all'));
+  for (const rule of ['db=1,2', 'resetdbs']) expect(() => userOf(rule)).toThrow('use key patterns');
+});
+
 describe('a user of +@lock ~app:*', () => {
   const rules = '+@lock ~app:* &app:*';
 
