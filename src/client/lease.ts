@@ -68,6 +68,10 @@ export class Lease implements Leftover {
   #isInUse = false;
   /** Whether a copy of the acquisition has outlasted the grant, so that it may get another one. */
   #mayBeGrantedAgain = false;
+  /** The argument of `FINAL`. With 0, it ends any lease of the owner, and keeps none. */
+  #finalToken = 0;
+  /** Whether a leader has confirmed a release, after which the owner gets no further lease. */
+  #isEnded = false;
   /** The end of the minimum hold. It is 0 until the grant, so a failed attempt keeps no lock. */
   #keptUntilMs = 0;
   /** The lease has begun or was last extended no earlier than this. */
@@ -99,11 +103,17 @@ export class Lease implements Leftover {
   }
 
   /** Called when the caller gets the lock. */
-  begin({ sentAtMs }: Confirmation): void {
+  begin({ token, sentAtMs }: Confirmation): void {
     this.#isInUse = true;
-    this.#mayBeGrantedAgain = this.trace.hasLostCopy || this.trace.links.length > 0;
+    this.#mayBeGrantedAgain = this.trace.mayAcquire;
+    this.#finalToken = token;
     this.#renewedMs = sentAtMs;
     this.#keptUntilMs = runtime.nowMs() + this.options.holdMsMin;
+  }
+
+  /** Called when the holder loses the lock. A minimum hold still lasts, as after a crash. */
+  noteLoss(): void {
+    if (this.#keptMs() <= 0) this.#finalToken = 0;
   }
 
   /** Ends an acquisition or a handover. Releases the lease if it may be held, now or later. */
@@ -111,19 +121,19 @@ export class Lease implements Leftover {
     if (this.#isOver) return;
     this.#isOver = true;
     this.#isInUse = false;
+    this.#finalToken = 0;
     this.trace.cancel(reason);
     if (this.trace.runCount > 0) this.release().catch(() => undefined);
   }
 
   async extend({ token }: Confirmation, limitMs: number): Promise<Confirmation | Loss> {
-    const { names, owner, isOwnerChosen, ttlMs, holdMsMin } = this.options;
+    const { names, owner, isOwnerChosen, ttlMs } = this.options;
     const options = {
       limitMs,
       patienceMs: Math.min(ttlMs / 6, 1_000),
       trace: this.trace,
       lane: 'extensions',
       spareLane: this.lane,
-      mayUndoRelease: holdMsMin > 0,
     } as const;
     const leaseMs = Math.max(ttlMs, this.#keptMs());
     const answers = await Promise.all(
@@ -208,16 +218,12 @@ export class Lease implements Leftover {
     this.#isOver = true;
     if (trace.requests.length > 0) trace.cancel(new Error('the lease was released'));
     if (this.options.isOwnerChosen) return await this.#unlock({ limitMs });
-    // A command on a connection that has failed may acquire the lock after this release.
-    const repeat = (): void => this.#nodes.backlog.add(this);
-    trace.onLostCopy = repeat;
     const sinceMs = runtime.nowMs();
     const leftMs = this.#renewedMs + this.options.ttlMs * trustedFraction - sinceMs;
     try {
       // The doctor should learn of a holder that is late, but not blame one that has only waited,
       // or whose handover has failed.
-      const isUnused = !this.#isInUse && trace.links.length === 0;
-      if (leftMs <= 0 && isUnused) return await this.releaseIfHeld({ limitMs, sinceMs });
+      if (leftMs <= 0 && !this.#isInUse) return await this.releaseIfHeld({ limitMs, sinceMs });
       if (leftMs <= 0) return await this.#unlock({ limitMs });
       const sendByMs = sinceMs + leftMs;
       if (leftMs >= limitMs) return await this.#unlock({ limitMs, sendByMs });
@@ -226,10 +232,8 @@ export class Lease implements Leftover {
         return this.releaseIfHeld({ limitMs, sinceMs });
       });
     } catch (failure) {
-      if (isTemporary(failure)) trace.hasLostCopy = true;
+      if (isTemporary(failure)) this.#nodes.backlog.add(this);
       throw failure;
-    } finally {
-      if (trace.hasLostCopy) repeat();
     }
   }
 
@@ -240,6 +244,8 @@ export class Lease implements Leftover {
   async releaseIfHeld(
     limit: TimeLimit = { limitMs: replyMsDefault, isBackground: true },
   ): Promise<boolean | undefined> {
+    // Whatever the answer, only the release keeps a late acquisition from getting the lock.
+    if (!this.#isEnded && this.trace.mayAcquire) return (await this.#unlock(limit)) || undefined;
     const all = await Promise.all(this.options.names.map((key) => this.#findLeftMs(key, limit)));
     const held = all.filter((ms) => ms !== undefined);
     if (held.length === 0) return undefined;
@@ -277,38 +283,61 @@ export class Lease implements Leftover {
     return Math.ceil(this.#keptUntilMs - runtime.nowMs());
   }
 
-  async #unlock({
-    limitMs,
-    sinceMs,
-    sendByMs,
-    isBackground = false,
-  }: TimeLimit): Promise<boolean | undefined> {
+  async #unlock(limit: TimeLimit): Promise<boolean | undefined> {
     const { names, owner, isOwnerChosen, holdMsMin } = this.options;
     const [key] = names;
-    const keptMs = holdMsMin > 0 ? this.#keptMs() : 0;
+    const token = this.#finalToken;
+    const keptMs = holdMsMin > 0 && token > 0 ? this.#keptMs() : 0;
     const unlock =
       names.length > 1 ? ['KMUNLOCK', names.length, ...names, owner] : ['KUNLOCK', key, owner];
-    const { reply, isRepeated } = await this.#nodes.request(
-      keptMs > 0 ? ['KEXTEND', key, owner, keptMs] : unlock,
-      {
-        key,
-        limitMs,
-        sinceMs,
-        sendByMs,
-        isBackground,
-        lane: this.lane,
-        spareLane: 'extensions',
-        names,
-        owner: this.chosenOwner,
-        isRelease: true,
-        abandonsCopies: isOwnerChosen,
-        trace: this.trace,
-      },
-    );
-    const wasHeld = keptMs > 0 ? typeof reply === 'number' : reply === names.length;
+    const plain = keptMs > 0 ? ['KEXTEND', key, owner, keptMs] : unlock;
+    const final = [...unlock, 'FINAL', token];
+    if (keptMs > 0) final.push('KEEP', holdMsMin);
+    // A chosen owner may acquire the lock again, so its release can't be final.
+    const answer = await this.#nodes.request(isOwnerChosen ? plain : final, {
+      key,
+      limitMs: limit.limitMs,
+      sinceMs: limit.sinceMs,
+      sendByMs: limit.sendByMs,
+      isBackground: limit.isBackground ?? false,
+      lane: this.lane,
+      spareLane: 'extensions',
+      names,
+      owner: this.chosenOwner,
+      isRelease: true,
+      fallback: isOwnerChosen ? undefined : plain,
+      abandonsCopies: isOwnerChosen,
+      trace: this.trace,
+    });
+    const { reply, isRepeated, isFinal, sentAtMs } = answer;
+    // KEXTEND replies with the token.
+    const wasHeld = typeof reply === 'number' && reply >= names.length;
+    if (!isOwnerChosen) this.#noteEnd(isFinal);
+    if (isFinal) {
+      if (!wasHeld && token > 0) await this.#endLaterLease({ ...limit, sinceMs: sentAtMs });
+      return wasHeld;
+    }
     // Suppose that the lease expires, a rival holds the lock, and a delayed copy of the acquisition
     // then gets it. The release ends that second lease, and its reply says nothing about the first.
     if (wasHeld) return this.#mayBeGrantedAgain ? undefined : true;
     return isRepeated ? undefined : false;
+  }
+
+  /**
+   * A leader may forget that the owner has ended, and a plain release doesn't tell it. So the
+   * backlog looks at the lock if an older command of the lease may have run after the release.
+   */
+  #noteEnd(isFinal: boolean): void {
+    const { trace } = this;
+    const { backlog } = this.#nodes;
+    if (trace.links.length > 0) trace.onCopyEnd = () => backlog.add(this);
+    else if (!isFinal && !this.#isEnded && trace.mayAcquire) backlog.add(this);
+    this.#isEnded = true;
+  }
+
+  /** A token spares a later lease, which a restore or a delayed acquisition may have begun. */
+  async #endLaterLease(limit: TimeLimit): Promise<void> {
+    this.#finalToken = 0;
+    await this.#unlock(limit).catch(() => this.#nodes.backlog.add(this));
   }
 }

@@ -44,8 +44,6 @@ export class Lock implements AsyncDisposable {
   /** Set while the lock belongs to the leader of an election. */
   #onTermEnd: ((end: TermEnd) => void) | undefined;
   #isLost = false;
-  /** Set if the owner still holds the lock, but with a lease that isn't this one. */
-  #hasNewToken = false;
   #grant: Confirmation;
   /** Why the extensions since the last grant have failed. */
   #failure: unknown;
@@ -131,6 +129,7 @@ export class Lock implements AsyncDisposable {
     const error = new LockLostError(this.name, reason, cause);
     this.#transit = undefined;
     this.#isLost = true;
+    this.#lease.noteLoss();
     this.#stop();
     this.#abort(error, 'aborted');
     // The caller of `handOver` doesn't expect to have to release the lock.
@@ -192,7 +191,7 @@ export class Lock implements AsyncDisposable {
     this.#stop();
     if (!this.signal.aborted) this.#publish('release', {});
     const wasHeld = await this.#lease.release();
-    return !this.#hasNewToken && (wasHeld ?? isTrusted);
+    return !this.#isLost && (wasHeld ?? isTrusted);
   }
 
   /** If the handover fails, the caller may do the work itself, so the lock counts as lost then. */
@@ -221,8 +220,7 @@ export class Lock implements AsyncDisposable {
     this.#publish('release', {});
     this.#onTermEnd?.('handed-over');
     // A failed node may still have an acquisition of the old lease.
-    const { links, hasLostCopy } = this.#lease.trace;
-    if (links.length > 0 || hasLostCopy) this.#lease.giveUp(undefined);
+    if (this.#lease.trace.mayAcquire) this.#lease.giveUp(undefined);
     return true;
   }
 
@@ -274,7 +272,6 @@ export class Lock implements AsyncDisposable {
   }
 
   #loseLease({ kind }: Loss): void {
-    this.#hasNewToken = kind !== 'gone';
     if (this.#leaseMs === 0) this.lose('expired');
     else if (kind === 'restored') this.lose('recovered');
     else this.lose('forced', kind === 'new-token' ? new TokenChangedError() : undefined);

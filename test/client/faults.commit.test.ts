@@ -1,6 +1,7 @@
 import { describe, expect, onTestFinished, test, vi } from 'vitest';
 import type { AcquireOptions } from '../../src/client/client.ts';
 import type { Lock } from '../../src/client/lock.ts';
+import { EndedOwners } from '../../src/keyspace/ended-owners.ts';
 import type { Knobs } from '../sim/profile.ts';
 import type { Application } from '../sim/real-client/application.ts';
 import { Scene } from '../sim/real-client/scene.ts';
@@ -30,8 +31,15 @@ async function start(nodeCount: number, knobs: Partial<Knobs> = {}) {
 const many = <Result>(count: number, work: (at: number) => Promise<Result>) =>
   Promise.all(Array.from({ length: count }, (_, at) => work(at)));
 
+/** Returns a function that counts the acquisitions that have since met an ended owner. */
+function countEndedOwners() {
+  const has = vi.spyOn(EndedOwners.prototype, 'has');
+  onTestFinished(() => has.mockRestore());
+  return () => has.mock.results.filter(({ value }) => value).length;
+}
+
 describe('no lock stays without a holder', () => {
-  test('if a resumed leader grants old waits, and drops their releases', async () => {
+  test('if a resumed leader still has old waits', async () => {
     const { scene, app, other } = await start(3, { shareCountMax: 8 });
     const locks = await scene.run(other, (client) =>
       many(60, (at) => client.acquire(`order:${at}`, { ttlMs })),
@@ -40,6 +48,7 @@ describe('no lock stays without a holder', () => {
       many(60, (at) => client.using(`order:${at}`, { ttlMs, waitMs }, () => app.process.sleep(at))),
     );
     await scene.wait(1_000);
+    const refusedCount = countEndedOwners();
     const { process } = scene.cluster.leader;
     process?.pause();
     await scene.wait(3_000);
@@ -49,8 +58,8 @@ describe('no lock stays without a holder', () => {
     const { grantCount } = scene.cluster.world.book;
     process?.resume();
     await scene.wait(10_000);
-    expect(scene.cluster.world.book.grantCount).toBeGreaterThan(grantCount);
-    expect(scene.heldKeys).toEqual([]);
+    expect(refusedCount()).toBeGreaterThan(0);
+    expect([scene.cluster.world.book.grantCount, scene.heldKeys]).toEqual([grantCount, []]);
   });
 
   test('if a cancelled wait is parked for a node that has lost power', async () => {
@@ -79,13 +88,11 @@ describe('no lock stays without a holder', () => {
 
   test('if an acquisition arrives after its caller has given up', async () => {
     const { scene, app, acquire, stall } = await start(1);
+    const refusedCount = countEndedOwners();
     stall(app, 3_000, 'requests');
     await expect(acquire(app, 'job', { waitMs: 200 })).rejects.toMatchObject({ code: 'NO_REPLY' });
     await scene.wait(5_000);
-    expect([
-      scene.cluster.world.book.versionsOf({ db: 0, key: 'job' }).length,
-      scene.heldKeys,
-    ]).toEqual([3, []]);
+    expect([refusedCount(), scene.cluster.world.book.grantCount]).toEqual([1, 0]);
   });
 });
 
@@ -573,6 +580,17 @@ test.for([
   const sent = submit.mock.calls.filter(([words]) => words.includes(lock.owner));
   expect(new Set(sent.map(([[name]]) => name))).toEqual(new Set(['KGET']));
 });
+
+test.for([true, false])(
+  'a repeated release knows that its lease was forced: %s',
+  async (forces) => {
+    const { scene, app, other, acquire, release, stall } = await start(1);
+    const lock = await acquire(app, 'job');
+    if (forces) await scene.run(other, (client) => client.force('job'));
+    stall(app, 60_000, 'replies');
+    expect(await release(app, lock)).toBe(!forces);
+  },
+);
 
 test('release reports a loss although a delayed acquisition has got the lock again', async () => {
   const { scene, app, other, acquire, release, stall } = await start(1);

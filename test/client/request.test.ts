@@ -30,13 +30,15 @@ const others = {
 
 function begin(other: keyof typeof others, isStale = false) {
   const wait = { endMs: 1_000, wasSent: true, onQueued() {}, isStale: () => isStale };
-  const request = new PendingRequest([], [], { key: 'k', limitMs: 1_000, wait }, {} as RequestHost);
+  const host = { addPrefix: (words) => words } as RequestHost;
+  const request = new PendingRequest([], { key: 'k', limitMs: 1_000, wait }, host);
   const copyOf = ({ sentAtMs = 50, waitId = 1, isWorking = true }): Copy => {
     return {
       request,
       link: { isWorking } as Link,
       sentAtMs,
       waitId,
+      isFinal: false,
       isQueued: false,
       mayBeEarly: false,
     };

@@ -1,5 +1,8 @@
 import type { ProfileFields } from '../sim/profile.ts';
+import type { clientStories } from '../sim/real-client/stories.ts';
 import type { Edit, Mutant } from './mutant.ts';
+
+type ClientStory = keyof typeof clientStories;
 
 const lease = 'src/client/lease.ts';
 const client = 'src/client/client.ts';
@@ -8,6 +11,8 @@ const lock = 'src/client/lock.ts';
 const link = 'src/client/routing/link.ts';
 const nodes = 'src/client/routing/nodes.ts';
 const acquisition = 'src/client/acquisition.ts';
+
+const plainRelease = { file: lease, from: 'isOwnerChosen ? plain : final', to: 'plain' };
 
 const often = { faultEveryMs: 1_000, safetyMs: 20_000 };
 const calm: ProfileFields = { faults: [], clientFaults: [] };
@@ -29,6 +34,10 @@ const freezes: ProfileFields = {
 
 function mutant(name: string, breaks: string, edit: Edit, profile: ProfileFields = {}): Mutant {
   return { name, breaks, edits: [edit], nodes: 1, catcher: 'client', profile };
+}
+
+function scripted(name: string, breaks: string, edit: Edit, story: ClientStory): Mutant {
+  return { name, breaks, edits: [edit], nodes: 1, catcher: 'story', story };
 }
 
 /** Has no profile, so that it meets the same seeds as each commit. */
@@ -182,71 +191,71 @@ export const clientMutants: readonly Mutant[] = [
     { ...stalls, workload: longLeases },
   ),
   mutant(
-    'silent-link-skipped',
-    "a release doesn't follow the acquisition on a silent link",
-    { file: nodes, from: 'link.isReplying || !abandonsCopies', to: 'link.isReplying' },
-    { ...stalls, workload: longLeases },
+    'forced-lock-released',
+    'a final release that finds no lease reports success',
+    { file: lease, from: 'return wasHeld;', to: 'return undefined;' },
+    { ...calm, workload: { ...longLeases, batchCountMax: 0, thinkMs: 100 } },
   ),
-  {
-    ...mutant('broken-link-forgotten', "a release isn't repeated if its link breaks later", {
-      file: lease,
-      from: 'trace.onLostCopy = repeat;',
-      to: ';',
-    }),
-    catcher: 'story',
-    story: 'a connection delivers an acquisition, and breaks before the release',
-  },
-  {
-    ...mutant('closed-link-forgotten', 'the client expects no delivery from a closed connection', {
-      file: 'src/client/routing/backlog.ts',
-      from: 'if (ageMs < deliveryMsMax)',
-      to: 'if (false)',
-    }),
-    catcher: 'story',
-    story: 'the client closes a connection, which still delivers an acquisition',
-  },
-  {
-    ...mutant('unwanted-grant-kept', 'the grant of a wait that has outlasted its release stays', {
-      file: link,
-      from: 'mayUndoRelease = copy.isQueued ||',
-      to: 'mayUndoRelease =',
-    }),
-    catcher: 'story',
-    story: 'an old wait gets the lock after the release of a minimum hold',
-  },
-  {
-    ...mutant('late-extension-kept', 'an extension undoes the release of a minimum hold', {
-      file: lease,
-      from: 'mayUndoRelease: holdMsMin > 0',
-      to: 'mayUndoRelease: false',
-    }),
-    catcher: 'story',
-    story: 'an old extension runs after the release of a minimum hold',
-  },
-  {
-    ...mutant('early-release-heeded', "a chosen owner's release counts although a grant followed", {
-      file: 'src/client/routing/request.ts',
-      from: 'other.mayBeEarly = true;',
-      to: ';',
-    }),
-    catcher: 'story',
-    story: "an old acquisition gets the lock while a chosen owner's release awaits its reply",
-  },
-  {
-    ...mutant(
-      'late-release-forgotten',
-      "a release isn't repeated if a resumed node has dropped it",
-      { file: link, from: ' || isUnreleased ?', to: ' ?' },
-      {
-        ...often,
-        faults: ['pause'],
-        clientFaults: ['frozen-node'],
-        workload: longLeases,
-        knobs: { shareCountMax: 3 },
-      },
-    ),
-    nodes: 3,
-  },
+  scripted(
+    'plain-release-on-open-link',
+    'a release lets an acquisition on a silent link succeed',
+    plainRelease,
+    'an old acquisition arrives after the release, on an open connection',
+  ),
+  scripted(
+    'plain-release-on-closed-link',
+    'a release lets an acquisition on a closed link succeed',
+    plainRelease,
+    'an old acquisition arrives after the release, on a closed connection',
+  ),
+  scripted(
+    'unwanted-grant-kept',
+    'the release of a minimum hold ends no wait',
+    plainRelease,
+    'an old wait arrives after the release of a minimum hold',
+  ),
+  scripted(
+    'late-extension-kept',
+    'an extension undoes the release of a minimum hold',
+    plainRelease,
+    'an old extension arrives after the release of a minimum hold',
+  ),
+  scripted(
+    'forgotten-owner-kept',
+    'the client ignores a grant that follows its release',
+    { file: lease, from: 'trace.onCopyEnd = () => backlog.add(this);', to: ';' },
+    'an old acquisition arrives after the leader has forgotten its owner',
+  ),
+  scripted(
+    'second-lease-kept',
+    "a release whose token is too small isn't repeated with 0",
+    { file: lease, from: 'if (!wasHeld && token > 0)', to: 'if (false)' },
+    'an old acquisition gets a second lease before the release',
+  ),
+  scripted(
+    'long-wait-not-ended',
+    "a caller that has waited for long doesn't end its owner",
+    { file: lease, from: 'if (!this.#isEnded && this.trace.mayAcquire)', to: 'if (false)' },
+    'an old wait arrives after its caller has waited for longer than its time to live',
+  ),
+  scripted(
+    'loss-ends-minimum-hold',
+    'the release of a lost lock ends its minimum hold',
+    { file: lease, from: 'if (this.#keptMs() <= 0)', to: '' },
+    'a holder with a minimum hold loses its lock, and releases it',
+  ),
+  scripted(
+    'ended-owner-takes-over',
+    'a handover gives the lock to an owner that has ended',
+    { file: 'src/commands/keys/strings.ts', from: 'hasEnded(context, key, value)', to: 'false' },
+    "a receiver's command arrives after it has given up",
+  ),
+  scripted(
+    'early-release-heeded',
+    "a chosen owner's release counts although a grant followed",
+    { file: 'src/client/routing/request.ts', from: 'other.mayBeEarly = true;', to: ';' },
+    "an old acquisition gets the lock while a chosen owner's release awaits its reply",
+  ),
   mutant(
     'retired-link-closes-early',
     'a link closes before another one has queued its waits',
@@ -288,7 +297,7 @@ export const clientMutants: readonly Mutant[] = [
   mutant(
     'late-holder-hidden',
     'a holder that has outlived its lease hides that from the doctor',
-    { file: lease, from: '!this.#isInUse && ', to: '' },
+    { file: lease, from: ' && !this.#isInUse', to: '' },
     freezes,
   ),
 ];

@@ -1,12 +1,10 @@
 import { runtime, type Timer } from '../runtime.ts';
 import { isTemporary } from './failures.ts';
-import type { Trace } from './request.ts';
 
 /** A lease that may still be held, although its caller has released it or given up. */
 export interface Leftover {
   /** Resolves once the lease is certainly released. */
   releaseIfHeld(): Promise<unknown>;
-  readonly trace?: Pick<Trace, 'abandonedMs'>;
 }
 
 /** A lease takes about a kilobyte. Further ones are left to expire. */
@@ -15,9 +13,6 @@ const leftoverCountMax = 65_536;
 const batchCountMax = 256;
 
 const pauseMs = 500;
-
-/** The operating system keeps sending the bytes of a closed connection for up to this long. */
-const deliveryMsMax = 120_000;
 
 /**
  * Repeats releases in the background until they have run. No time limits that, because downtime
@@ -77,21 +72,8 @@ export class Backlog {
         if (isTemporary(failure) && this.#state === 'open') this.add(leftover);
         return !isTemporary(failure);
       };
-      const onReleased = (): boolean => {
-        this.#repeatIfAbandoned(leftover);
-        return true;
-      };
-      attempts.push(leftover.releaseIfHeld().then(onReleased, onFailure));
+      attempts.push(leftover.releaseIfHeld().then(() => true, onFailure));
     }
     return (await Promise.all(attempts)).includes(true);
-  }
-
-  /**
-   * Suppose that the network holds back an acquisition, and the client closes that connection. No
-   * release can follow the acquisition then, so the client looks again, ever less often.
-   */
-  #repeatIfAbandoned(leftover: Leftover): void {
-    const ageMs = runtime.nowMs() - (leftover.trace?.abandonedMs ?? Number.NEGATIVE_INFINITY);
-    if (ageMs < deliveryMsMax) runtime.after(pauseMs + ageMs / 4, () => this.add(leftover)).unref();
   }
 }

@@ -4,7 +4,7 @@ import type { PendingRequest } from './request.ts';
 /** Successive requests for one name that use the same connection. */
 export interface Place {
   readonly name: string;
-  /** A lane, or a request that shares its place with no other. */
+  /** A lane, the releases that may need a second command, or a request that shares with none. */
   readonly channel: object;
   readonly held: PendingRequest[];
   count: number;

@@ -1,4 +1,5 @@
 import type { Words } from '../command-keys.ts';
+import { ReplyError } from '../errors.ts';
 import { runtime, type Timer } from '../runtime.ts';
 import { Failures, isTemporary } from './failures.ts';
 import type { Lane, LaneName } from './lane.ts';
@@ -51,8 +52,10 @@ export interface RequestOptions {
   readonly isAtMostOnce?: boolean;
   /** Doesn't keep the process alive. */
   readonly isBackground?: boolean;
-  /** Follows the copies in `trace` on their connections. `close` waits for it. */
+  /** Prefers a connection that has a copy in `trace`. `close` waits for it. */
   readonly isRelease?: boolean;
+  /** Set for a release with `FINAL`. It replaces the command if a leader refuses that option. */
+  readonly fallback?: Words | undefined;
   /**
    * Set if a late copy could harm a later lease. Suppose that a frozen node keeps a release, and
    * the client acquires the lock again through another node. When the first node resumes, only a
@@ -60,8 +63,6 @@ export interface RequestOptions {
    * that still have a copy of `trace` close. The request also rejects after `LATE`.
    */
   readonly abandonsCopies?: boolean;
-  /** Set for the extensions of a lease with a minimum hold, whose release only shortens it. */
-  readonly mayUndoRelease?: boolean;
   readonly trace?: Trace | undefined;
   readonly wait?: QueueWish | undefined;
 }
@@ -86,6 +87,8 @@ export interface Answer {
   readonly isRepeated: boolean;
   /** Whether the reply is the result of a wait in the server's queue. */
   readonly wasQueued: boolean;
+  /** Whether the command had `FINAL`, so that every copy gets the same reply. */
+  readonly isFinal: boolean;
   readonly link: Link;
 }
 
@@ -96,6 +99,7 @@ export interface Copy {
   readonly sentAtMs: number;
   /** The id after `ASYNC`; 0 without that option. */
   readonly waitId: number;
+  readonly isFinal: boolean;
   isQueued: boolean;
   /** Set if an acquisition on another link may have run after this copy of a release. */
   mayBeEarly: boolean;
@@ -107,6 +111,7 @@ export type CopyResult = { readonly reply: unknown } | { readonly failure: unkno
 export interface RequestHost {
   readonly configured: readonly string[];
   countNodes(): number;
+  addPrefix(words: Words): Words;
   onTimeout(request: PendingRequest): void;
   onSettled(request: PendingRequest): void;
 }
@@ -114,7 +119,9 @@ export interface RequestHost {
 export class PendingRequest {
   /** The command without and with the prefix of its keys. */
   readonly words: Words;
-  readonly args: Words;
+  args: Words;
+  /** Whether the next copy has `FINAL`. */
+  isFinal: boolean;
   readonly options: RequestOptions;
   readonly promise: Promise<Answer>;
   readonly copies: Copy[] = [];
@@ -142,9 +149,10 @@ export class PendingRequest {
   #earlyAnswer: Pick<Answer, 'reply' | 'isRepeated'> | undefined = undefined;
   #limitTimer: Timer | undefined = undefined;
 
-  constructor(words: Words, args: Words, options: RequestOptions, host: RequestHost) {
+  constructor(words: Words, options: RequestOptions, host: RequestHost) {
     this.words = words;
-    this.args = args;
+    this.args = host.addPrefix(words);
+    this.isFinal = options.fallback !== undefined;
     this.options = options;
     this.laneName = options.lane ?? 'main';
     this.#host = host;
@@ -207,6 +215,7 @@ export class PendingRequest {
    * caller would ask again although its other copy is still in the queue.
    */
   heeds(copy: Copy, result: CopyResult): boolean {
+    if (copy.isFinal && 'failure' in result && this.#fallsBack(result.failure)) return false;
     if (copy.mayBeEarly && 'reply' in result) {
       this.#earlyAnswer ??= { reply: result.reply, isRepeated: this.#sentCount > 1 };
       return false;
@@ -227,9 +236,10 @@ export class PendingRequest {
     return false;
   }
 
-  answer({ link, sentAtMs, isQueued }: Copy, reply: unknown): void {
+  answer({ link, sentAtMs, isQueued, isFinal }: Copy, reply: unknown): void {
     if (this.isSettled) return;
-    const answer = { reply, sentAtMs, isRepeated: this.#sentCount > 1, wasQueued: isQueued, link };
+    const isRepeated = this.#sentCount > 1;
+    const answer = { reply, sentAtMs, isRepeated, wasQueued: isQueued, isFinal, link };
     this.#resolve(Object.assign(answer, this.#earlyAnswer));
     this.#settle(link);
   }
@@ -239,6 +249,17 @@ export class PendingRequest {
     if (this.isSettled) return;
     this.#reject(failure);
     this.#settle(link);
+  }
+
+  /** Returns whether a leader has refused `FINAL`, as one of 0.11.0 does with a syntax error. */
+  #fallsBack(failure: unknown): boolean {
+    const { fallback } = this.options;
+    const isRefusal = failure instanceof ReplyError && failure.code === 'ERR';
+    if (fallback === undefined || !isRefusal || isTemporary(failure)) return false;
+    this.args = this.#host.addPrefix(fallback);
+    this.isFinal = false;
+    this.#sentCount -= 1;
+    return true;
   }
 
   /** If the process was suspended, the reply may already be in the socket: reads it first. */
@@ -261,13 +282,11 @@ export class PendingRequest {
   }
 }
 
-/**
- * `refused`: the copy has certainly changed nothing. `lost`: the lease may be held, whatever other
- * nodes have replied. `abandoned`: the same, and the copy may still be granted later. The network
- * may deliver it after this client has closed its connection, and a leader keeps a wait until it
- * notices that the wait's node is gone.
- */
-export type Outcome = 'answered' | 'refused' | 'lost' | 'abandoned';
+/** `refused`: the copy has certainly changed nothing. `lost`: it may have run, or may still run. */
+export type Outcome = 'answered' | 'refused' | 'lost';
+
+/** The operating system keeps sending the bytes of a closed connection for up to this long. */
+const deliveryMsMax = 120_000;
 
 /** What the commands of one lease or one call have left on the connections. */
 export class Trace {
@@ -275,16 +294,22 @@ export class Trace {
   readonly requests: PendingRequest[] = [];
   /** The number of copies that were sent, except for those that were refused. */
   runCount = 0;
-  hasLostCopy = false;
-  /** When a copy was last abandoned. */
-  abandonedMs = Number.NEGATIVE_INFINITY;
-  onLostCopy: (() => void) | undefined = undefined;
+  /** Called when a copy ends that may have run. */
+  onCopyEnd: (() => void) | undefined = undefined;
+  /** When an acquisition was last lost. */
+  #lostMs: number | undefined = undefined;
   readonly #copies: Copy[] = [];
 
   /** The links that still have a copy. */
   get links(): readonly Link[] {
     if (this.#copies.length === 0) return NO_LINKS;
     return [...new Set(this.#copies.map(({ link }) => link))];
+  }
+
+  /** Whether an acquisition has no result yet, or may still be on a connection that has closed. */
+  get mayAcquire(): boolean {
+    if (this.#copies.some(isAcquisition)) return true;
+    return this.#lostMs !== undefined && runtime.nowMs() - this.#lostMs < deliveryMsMax;
   }
 
   /** Rejects the requests, so that they aren't sent anymore. */
@@ -299,12 +324,13 @@ export class Trace {
 
   removeCopy(copy: Copy, outcome: Outcome): void {
     remove(this.#copies, copy);
-    if (outcome === 'refused') this.runCount -= 1;
-    else if (this.#copies.length > 0) this.#doubtReleases(copy);
-    if (outcome === 'abandoned') this.abandonedMs = runtime.nowMs();
-    else if (outcome !== 'lost') return;
-    this.hasLostCopy = true;
-    this.onLostCopy?.();
+    if (outcome === 'refused') {
+      this.runCount -= 1;
+      return;
+    }
+    if (this.#copies.length > 0 && isAcquisition(copy)) this.#doubtReleases(copy);
+    if (outcome === 'lost' && isAcquisition(copy)) this.#lostMs = runtime.nowMs();
+    if (!copy.request.options.isRelease) this.onCopyEnd?.();
   }
 
   /**
@@ -312,8 +338,7 @@ export class Trace {
    * If the acquisition ends before the release's reply, it may still have run second. No backlog
    * follows such a release, so it is sent again, before the owner's next command can start.
    */
-  #doubtReleases({ request: { options }, link }: Copy): void {
-    if (options.isRelease || options.lane === 'extensions') return;
+  #doubtReleases({ link }: Copy): void {
     for (const other of this.#copies) {
       const { isRelease, abandonsCopies } = other.request.options;
       if (isRelease && abandonsCopies && other.link !== link) other.mayBeEarly = true;
@@ -322,6 +347,10 @@ export class Trace {
 }
 
 const NO_LINKS: readonly Link[] = [];
+
+function isAcquisition({ request: { options } }: Copy): boolean {
+  return !options.isRelease && options.lane !== 'extensions';
+}
 
 function remove<Item>(items: Item[], item: Item): void {
   const at = items.indexOf(item);

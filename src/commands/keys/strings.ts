@@ -33,6 +33,7 @@ import {
   wrongArity,
 } from '../command.ts';
 import type { KeyContext } from '../context.ts';
+import { hasEnded, OWNER_ENDED } from '../locks/locks.ts';
 import { VALUE_TOO_LONG } from '../size-limits.ts';
 import { type ExpiryFormat, isPast, MILLISECONDS, parseExpiry, SECONDS } from './expiry.ts';
 import { addLongDoubles, NOT_A_FLOAT, parseLongDouble } from './long-double.ts';
@@ -100,6 +101,8 @@ export const set: KeyCommand = {
       if (options.condition === 'NX' && lease !== undefined) keyspace.countRefusal(lease);
       return get ? bulkOrNull(lease?.value) : NULL;
     }
+    // A handover acquires its lease this way, and a copy of it may arrive after the release.
+    if (options.condition === 'IFEQ' && hasEnded(context, key, value)) return OWNER_ENDED;
     store(context, [key, value], expiresAtMs, options);
     return get ? bulkOrNull(lease?.value) : OK;
   },

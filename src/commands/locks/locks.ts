@@ -151,11 +151,13 @@ function isNested({ within }: KeyContext): boolean {
   return within === 'script' || within === 'transaction';
 }
 
-function hasEnded({ hooks, db }: KeyContext, key: ByteString, owner: ByteString): boolean {
+export function hasEnded({ hooks, db }: KeyContext, key: ByteString, owner: ByteString): boolean {
   return hooks?.endedOwners.has({ db, key, owner }) === true;
 }
 
-const OWNER_ENDED = error('ERR this owner has released the lock with FINAL; use a new owner');
+export const OWNER_ENDED = error(
+  'ERR this owner has released the lock with FINAL; use a new owner',
+);
 
 /**
  * Returns the expiry of the leases that the request is about to get. No client gets the reply to a

@@ -46,6 +46,13 @@ test('an ended owner gets no lock for two minutes, also from the next leader', (
   ]);
 });
 
+test('an ended owner gets no lock through a handover', () => {
+  const { ask } = start();
+  ask('KLOCK k a 60000');
+  ask('KUNLOCK k b FINAL 0');
+  expect([ask('SET k b IFEQ a PX 1000'), ask('SET k c IFEQ a PX 1000')]).toEqual([ENDED, 'OK']);
+});
+
 test('a release is final before it is committed, but not if its entry is lost', () => {
   const { cluster, send, ask } = start();
   const token = ask('KLOCK k a 60000');

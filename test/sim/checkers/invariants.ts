@@ -222,6 +222,7 @@ export const clientInvariants = [
   'a holder keeps its lock until its work has stopped',
   'a signal stays quiet after a release or a handover',
   'no lock is held without a holder',
+  'a release returns whether its lease was held',
   'every promise of the client settles',
   'a call fails only with a documented error',
   'an acquisition ends in time',

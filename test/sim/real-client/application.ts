@@ -231,8 +231,11 @@ export class Application {
   async #release(hold: Hold): Promise<void> {
     const { holds } = this.#options;
     holds.releasing(hold);
+    const checkResult = holds.expectResult(hold);
     const wasHeld = await this.#call('release', hold.lock.release());
-    if (wasHeld !== undefined) holds.released(hold);
+    if (wasHeld === undefined) return;
+    checkResult(wasHeld);
+    holds.released(hold);
   }
 
   /** The work has stopped by now. After a failure, the caller takes its time before it releases. */
@@ -318,6 +321,8 @@ export class Application {
 
   #isDocumented(failure: unknown): boolean {
     if (failure instanceof FencepostError) return failure.code === 'NO_REPLY';
+    // Only the copies that a caller has left behind can meet its own release.
+    if (failure instanceof ReplyError && failure.message.includes('FINAL')) return false;
     const classes = [LockTimeoutError, LockLostError, ReplyError];
     if (failure === aborted || classes.some((each) => failure instanceof each)) return true;
     return this.isClosed && failure instanceof Error && failure.name === 'Error';

@@ -72,6 +72,12 @@ describe('negative control:', () => {
     else expect(commitLater).not.toThrow();
   });
 
+  test('a release reports the loss of a lease that its holder could trust', () => {
+    const checkResult = new HoldChecker(holdOptions).expectResult(grantOf('a', 100));
+    expect(() => checkResult(true)).not.toThrow();
+    expect(() => checkResult(false)).toThrow('a release returns whether');
+  });
+
   const waitOptions = {
     scheduler,
     excuses,

@@ -192,7 +192,7 @@ export class Applications {
   isRefusal(args: readonly string[], reply: Reply): boolean {
     if (reply.kind !== 'error') return false;
     if (reply.text.startsWith('ERR too many')) this.waits.refused(args);
-    return args[0] === 'CLUSTER' || /^ERR too many|max-ttl/.test(reply.text);
+    return args[0] === 'CLUSTER' || /^ERR too many|max-ttl|with FINAL/.test(reply.text);
   }
 
   /** Ends the applications on a healthy cluster, and checks what they leave behind. */

@@ -20,6 +20,8 @@ const allowances = {
   /** Another caller has got the lock while the holder's signal was quiet. */
   quietAfterForce: ['callerLocks', 0.05],
   quietWhileFrozen: ['callerLocks', 0.02],
+  /** A repeated release has reported the loss of a lease that its first copy had ended. */
+  releaseForgotten: ['callerLocks', 0.0002],
   /** The doctor has blamed a caller for the delay of a fault. */
   callersBlamedForNetwork: ['callerLocks', 0.01],
   callersBlamedUnaware: ['callerLocks', 0.005],

@@ -67,6 +67,7 @@ const isTrue = 'a trusted lease is held';
 const abortsFirst = 'a signal aborts before another caller gets the lock';
 const outlastsWork = 'a holder keeps its lock until its work has stopped';
 const staysQuiet = 'a signal stays quiet after a release or a handover';
+const tellsTruth = 'a release returns whether its lease was held';
 const hasHolder = 'no lock is held without a holder';
 
 /** Compares what the holders of the real client believe and do with the committed log. */
@@ -152,6 +153,24 @@ export class HoldChecker {
   /** Called once a node has answered the release. */
   released(hold: Hold): void {
     this.#events.released(hold);
+  }
+
+  /** Called just before `release`. Returns the check of its result. */
+  expectResult({ lock, holder }: Grant): (wasHeld: boolean) => void {
+    const { owner } = lock;
+    const sinceMicros = this.#scheduler.nowMicros;
+    const trustedUntilMicros = sinceMicros + 1_000 * lock.trustedMs;
+    const wasForced = this.#forcedAtMicros.has(owner);
+    return (wasHeld) => {
+      // A chosen owner's release isn't final, and a later reply may concern the lease's expiry.
+      if (owner.endsWith(':chosen') || this.#scheduler.nowMicros >= trustedUntilMicros) return;
+      const describe = (): string => `${owner} gets ${wasHeld}`;
+      if (wasHeld) check(!wasForced, tellsTruth, describe);
+      if (wasHeld || this.#forcedAtMicros.has(owner)) return;
+      // After a restart or a snapshot, a leader doesn't know the reply to an earlier copy.
+      check(!this.#options.wasFlawlessSince(holder.name, sinceMicros), tellsTruth, describe);
+      this.#options.excuses.releaseForgotten += 1;
+    };
   }
 
   /** Called if neither a call nor its release has met a fault. It then has no excuse for a lock. */

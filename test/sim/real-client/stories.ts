@@ -1,13 +1,23 @@
+import { limits } from '../../../src/base/limits.ts';
+import type { Application } from './application.ts';
 import { Scene } from './scene.ts';
+import type { SimConnection } from './sim-connection.ts';
 
-/** Races that random seeds reach too rarely. Each story throws if it leaves a lock behind. */
+/**
+ * Races that random seeds reach too rarely. Each story throws if it leaves a lock behind. Where
+ * nothing may happen, the story's mutant shows that the old command does arrive.
+ */
 export const clientStories = {
-  'a connection delivers an acquisition, and breaks before the release': () =>
-    acquireLate('breaks'),
-  'the client closes a connection, which still delivers an acquisition': () =>
-    acquireLate('closes'),
-  'an old wait gets the lock after the release of a minimum hold': waitBeyondHold,
-  'an old extension runs after the release of a minimum hold': extendBeyondHold,
+  'an old acquisition arrives after the release, on an open connection': () => acquireLate('open'),
+  'an old acquisition arrives after the release, on a closed connection': () =>
+    acquireLate('closed'),
+  'an old acquisition arrives after the leader has forgotten its owner': acquireForgotten,
+  'an old acquisition gets a second lease before the release': acquireAgain,
+  'an old wait arrives after its caller has waited for longer than its time to live': waitTooLate,
+  'an old wait arrives after the release of a minimum hold': waitBeyondHold,
+  'an old extension arrives after the release of a minimum hold': extendBeyondHold,
+  'a holder with a minimum hold loses its lock, and releases it': loseDuringHold,
+  "a receiver's command arrives after it has given up": takeOverLate,
   "an old acquisition gets the lock while a chosen owner's release awaits its reply": () =>
     acquireDuringRelease('held'),
   "an old acquisition gets the lock after a chosen owner's release has found it lost": () =>
@@ -16,68 +26,106 @@ export const clientStories = {
 
 const delayMs = 10_000;
 
+const ttlMs = 600_000;
+
 /** Delays an acquisition until its caller has got and released the lock on another connection. */
-async function acquireLate(ending: 'breaks' | 'closes'): Promise<void> {
-  const scene = await Scene.start(1);
-  try {
-    const app = await scene.open();
-    const [first] = scene.connectionsOf(app);
-    if (first === undefined) throw new Error('the client has not connected');
-    first.stall(delayMs * 1_000, 'requests');
+function acquireLate(state: 'open' | 'closed'): Promise<void> {
+  return play(async (scene, app) => {
+    const first = delayRequests(scene, app, delayMs);
     // When a write times out, the client closes its silent connection.
-    const write = ending === 'closes' && scene.begin(app, (client) => client.call('DEL', 'other'));
-    const lock = await scene.run(app, (client) => client.acquire('job', { ttlMs: 600_000 }));
+    const write = state === 'closed' && scene.begin(app, (client) => client.call('DEL', 'other'));
+    const lock = await scene.run(app, (client) => client.acquire('job', { ttlMs }));
     if (write) await scene.finish(write).catch(() => undefined);
-    else first.stall(60_000_000, 'requests');
-    if (first.isOpen === (ending === 'closes'))
-      throw new Error('the connection is in a wrong state');
+    if (first.isOpen !== (state === 'open')) throw new Error('the connection is in a wrong state');
     await scene.run(app, () => lock.release());
-    for (let ms = 0; scene.heldKeys.length === 0; ms += 10) {
-      if (ms > delayMs) throw new Error('the old acquisition has not got the lock');
-      await scene.wait(10);
-    }
-    first.break();
-    await scene.wait(10_000);
-    if (scene.heldKeys.length > 0) throw new Error('no lock is held without a holder: job');
-  } finally {
-    scene.end();
-  }
+    await watchFreeLock(scene, delayMs);
+  });
+}
+
+/** Delays an acquisition for longer than a leader remembers a release. */
+function acquireForgotten(): Promise<void> {
+  return play(async (scene, app) => {
+    const lateMs = limits.endedOwnerMs + delayMs;
+    delayRequests(scene, app, lateMs);
+    await scene.run(app, (client) => client.using('job', { ttlMs }, () => undefined));
+    await waitForGrant(scene, lateMs);
+    await scene.wait(1_000);
+    await watchFreeLock(scene, 100);
+  });
+}
+
+/** Delays an acquisition until an operator has forced the lease that its repetition has got. */
+function acquireAgain(): Promise<void> {
+  return play(async (scene, app, other) => {
+    delayRequests(scene, app, delayMs);
+    const lock = await scene.run(app, (client) => client.acquire('job', { ttlMs }));
+    await scene.run(other, (client) => client.force('job'));
+    await waitForGrant(scene, delayMs);
+    if (await scene.run(app, () => lock.release())) throw new Error('release() returns true');
+    await watchFreeLock(scene, 100);
+  });
+}
+
+/** Delays a wait until its caller has timed out, when a lease of its first copy would be over. */
+function waitTooLate(): Promise<void> {
+  return play(async (scene, app, other) => {
+    const lock = await scene.run(other, (client) => client.acquire('job', { ttlMs }));
+    delayRequests(scene, app, delayMs);
+    await scene.run(app, (client) => client.tryAcquire('job', { ttlMs: 2_000, waitMs: 4_000 }));
+    await scene.run(other, () => lock.release());
+    await watchFreeLock(scene, delayMs);
+  });
+}
+
+function loseDuringHold(): Promise<void> {
+  return play(async (scene, app) => {
+    const options = { ttlMs: 1_000, minHoldMs: 5_000, maxHoldMs: 500 };
+    const lock = await scene.run(app, (client) => client.acquire('job', options));
+    await scene.wait(600);
+    if (await scene.run(app, () => lock.release())) throw new Error('release() returns true');
+    await scene.wait(4_000);
+    if (scene.heldKeys.length === 0) throw new Error('the minimum hold has ended early');
+    await scene.wait(1_000);
+    await watchFreeLock(scene, 100);
+  });
+}
+
+/** Delays the `SET` of a receiver until it has been cancelled. Another receiver gets the lock. */
+function takeOverLate(): Promise<void> {
+  return play(async (scene, app, other) => {
+    const lock = await scene.run(other, (client) => client.acquire('job', { ttlMs }));
+    const handover = await scene.run(other, () => lock.handOver({ ttlMs }));
+    delayRequests(scene, app, delayMs);
+    const aborter = new AbortController();
+    const { signal } = aborter;
+    const cancelled = scene.begin(app, (client) => client.takeOver(handover, { ttlMs, signal }));
+    await scene.wait(100);
+    await scene.run(app, async () => aborter.abort());
+    await scene.finish(cancelled).catch(() => undefined);
+    await scene.wait(delayMs);
+    const next = await scene.run(other, (client) => client.takeOver(handover, { ttlMs }));
+    if (next === null) throw new Error('a cancelled receiver has taken the lock');
+  });
 }
 
 /** Delays a wait until its caller's minimum hold has passed, and another client has the lock. */
-async function waitBeyondHold(): Promise<void> {
-  const scene = await Scene.start(1);
-  try {
-    const [app, other] = [await scene.open(), await scene.open()];
-    const options = { ttlMs: 600_000, waitMs: 100_000 };
-    const [first] = scene.connectionsOf(app);
-    if (first === undefined) throw new Error('the client has not connected');
-    // Because of this wait, the connection asks for results, and stays open until it has them.
-    const busy = await scene.run(other, (client) => client.acquire('busy', options));
-    const waiting = scene.begin(app, (client) => client.using('busy', options, async () => {}));
-    await scene.wait(100);
-    first.stall(delayMs * 1_000, 'requests');
-    first.stall(2 * delayMs * 1_000, 'replies');
+function waitBeyondHold(): Promise<void> {
+  return play(async (scene, app, other) => {
+    const options = { ttlMs, waitMs: 100_000 };
+    // The client would close the connection after the reply, and so end the wait.
+    delayRequests(scene, app, delayMs).stall(2 * delayMs * 1_000, 'replies');
     const job = { ...options, minHoldMs: 300 };
     await scene.run(app, (client) => client.using('job', job, async () => {}));
     const next = await scene.run(other, (client) => client.acquire('job', options));
     await scene.wait(delayMs - 1_000);
     await scene.run(other, () => next.release());
-    if (!scene.heldKeys.includes('job')) throw new Error('the old wait has not got the lock');
-    await scene.wait(2 * delayMs);
-    await scene.run(other, () => busy.release());
-    await scene.finish(waiting);
-    if (scene.heldKeys.length > 0) throw new Error('no lock is held without a holder: job');
-  } finally {
-    scene.end();
-  }
+    await watchFreeLock(scene, 100);
+  });
 }
 
 /** Delays an extension until its caller has released the lock, shortly before the hold's end. */
-async function extendBeyondHold(): Promise<void> {
-  const scene = await Scene.start(1);
-  try {
-    const app = await scene.open();
+function extendBeyondHold(): Promise<void> {
+  return play(async (scene, app) => {
     const options = { ttlMs: 30_000, minHoldMs: 14_000 };
     const lock = await scene.run(app, (client) => client.acquire('job', options));
     await scene.wait(9_000);
@@ -86,21 +134,17 @@ async function extendBeyondHold(): Promise<void> {
     extensions?.stall(7_000_000, 'replies');
     await scene.wait(3_500);
     await scene.run(app, () => lock.release());
-    await scene.wait(2_500);
-    if (scene.heldKeys.length === 0) throw new Error('the old extension has not run');
-    await scene.wait(3_000);
-    if (scene.heldKeys.length > 0) throw new Error('no lock is held without a holder: job');
-  } finally {
-    scene.end();
-  }
+    await scene.wait(1_000);
+    if (scene.heldKeys.length === 0) throw new Error('the minimum hold has ended early');
+    await scene.wait(1_000);
+    await watchFreeLock(scene, 3_000);
+  });
 }
 
 /** Delays an acquisition until the release has run, and the release's reply until after that. */
-async function acquireDuringRelease(state: 'held' | 'lost'): Promise<void> {
-  const scene = await Scene.start(1);
-  try {
-    const [app, other] = [await scene.open(), await scene.open()];
-    const options = { ttlMs: 600_000, owner: `${app.name}:chosen` };
+function acquireDuringRelease(state: 'held' | 'lost'): Promise<void> {
+  return play(async (scene, app, other) => {
+    const options = { ttlMs, owner: `${app.name}:chosen` };
     await scene.run(app, (client) => client.using('other', options, async () => {}));
     const first = scene.connectionsOf(app).at(-1);
     first?.stall(delayMs * 1_000, 'requests');
@@ -116,8 +160,40 @@ async function acquireDuringRelease(state: 'held' | 'lost'): Promise<void> {
     if (scene.heldKeys.length === 0) throw new Error('the old acquisition has not got the lock');
     const wasHeld = await scene.finish(released);
     if (wasHeld !== (state === 'held')) throw new Error(`release() returns ${wasHeld}`);
-    if (scene.heldKeys.length > 0) throw new Error('no lock is held without a holder: job');
+    await watchFreeLock(scene, 10);
+  });
+}
+
+/** Plays a story with one node and two applications. */
+async function play(
+  story: (scene: Scene, app: Application, other: Application) => Promise<void>,
+): Promise<void> {
+  const scene = await Scene.start(1);
+  try {
+    await story(scene, await scene.open(), await scene.open());
   } finally {
     scene.end();
+  }
+}
+
+/** Holds back the commands on the application's first connection, and returns that. */
+function delayRequests(scene: Scene, app: Application, ms: number): SimConnection {
+  const [first] = scene.connectionsOf(app);
+  if (first === undefined) throw new Error('the client has not connected');
+  first.stall(ms * 1_000, 'requests');
+  return first;
+}
+
+async function waitForGrant(scene: Scene, limitMs: number): Promise<void> {
+  for (let ms = 0; scene.heldKeys.length === 0; ms += 100) {
+    if (ms > limitMs) throw new Error('the old acquisition has not got the lock');
+    await scene.wait(100);
+  }
+}
+
+async function watchFreeLock(scene: Scene, forMs: number): Promise<void> {
+  for (let ms = 0; ms < forMs; ms += 10) {
+    if (scene.heldKeys.length > 0) throw new Error('no lock is held without a holder: job');
+    await scene.wait(10);
   }
 }

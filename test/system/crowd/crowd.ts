@@ -48,10 +48,7 @@ const bounds = {
   /** Three nodes, three lanes, and up to three links in a lane. A client has 75 callers. */
   connectionsOfClient: 27,
   connectionsOpenedPerSecond: 15,
-  /**
-   * If a link closes with an acquisition, the backlog asks about 17 times for each of its two
-   * locks. Later faults can double that.
-   */
+  /** During an outage, a call repeats its commands. */
   requestsOfCall: 80,
   meanRequestsOfCall: 5,
   excusedPercent: 2,
