@@ -64,15 +64,21 @@ async function runJavaScript(page: string, start: string): Promise<string> {
   return await paste('node program.mjs');
 }
 
-/** Runs step 5 of the Python guide, and returns the token that the program prints. */
-async function runPythonOnCluster(bin: string): Promise<number> {
-  save('report.py', blocksOf('use/python.md', '3.', 'python')[0]);
-  save('locks.py', blocksOf('use/python.md', '5.', 'python')[0]);
-  const output = await paste(blocksOf('use/python.md', '5.', 'sh')[0], bin);
-  const [shown = ''] = blocksOf('use/python.md', '5.', '');
-  const [token = ''] = /\d{13,14}/.exec(output) ?? [];
-  expect(output).toBe(shown.replaceAll(/\d{13}/g, token));
-  return Number(token);
+/** Runs the example for redis-py's `Lock`, and returns the token that it prints. */
+async function runPythonOnCluster(bin: string, edit = (code: string) => code): Promise<number> {
+  const [program = '', client] = blocksOf('reference/libraries.md', 'redis-py', 'python');
+  save('report.py', edit(program));
+  save('locks.py', client);
+  const output = await paste('python3 report.py', bin);
+  expect(output).toMatch(/^writing part 1 with token (\d+)\nwriting part 2 with token \1\n$/);
+  return Number(/\d{13,14}/.exec(output));
+}
+
+/** Runs the package for Python on the cluster, and returns the token that the example prints. */
+async function runPythonPackage(bin: string): Promise<number> {
+  save('new.py', blocksOf('use/python.md', 'Connect to three nodes', 'python')[0]);
+  const output = await paste(`PYTHONPATH='${root}/clients/python/src' python3 new.py`, bin);
+  return Number(output.replace('writing with token', ''));
 }
 
 /**
@@ -131,39 +137,11 @@ describe.skipIf(process.platform !== 'linux')('the guides', { timeout: 180_000 }
     fs.rmSync(folder, { recursive: true, force: true });
   });
 
-  test.for(pythons)('two workers with $name take turns on a local server', async ({ bin }) => {
-    const server = await startServer();
-    onTestFinished(() => server.stop().then(() => undefined));
-    const [client = ''] = blocksOf('use/python.md', '2.', 'python');
-    save('locks.py', client.replace('7379', String(server.port)));
-    save('report.py', blocksOf('use/python.md', '3.', 'python')[0]);
-    const output = await paste(blocksOf('use/python.md', '3.', 'sh')[0], bin);
-    const [shown = ''] = blocksOf('use/python.md', '3.', '');
-    const token = /\d{13,14}/g;
-    expect(output.replace(token, 'N')).toBe(shown.replace(token, 'N'));
-    const [first = 0, , second = 0] = (output.match(token) ?? []).map(Number);
-    expect(second).toBeGreaterThan(first);
-  });
-
   test.for(pythons)('$name gets no token for a lock that another owner has', async ({ bin }) => {
-    const [program = ''] = blocksOf('use/python.md', '3.', 'python');
     const takeAway = '    locks.set(lock.name, "rival", px=1000)\n';
-    save('report.py', program.replace('    token = fencing_token', `${takeAway}$&`));
-    save('locks.py', blocksOf('use/python.md', '5.', 'python')[0]);
-    await expect(paste('python3 report.py', bin)).rejects.toThrow('the lock has expired');
+    const edit = (code: string) => code.replace('    token = fencing_token', `${takeAway}$&`);
+    await expect(runPythonOnCluster(bin, edit)).rejects.toThrow('the lock has expired');
   });
-
-  // The lock file needs redis-py 5.2 or later.
-  test.for(pythons.filter(({ name }) => name === 'redis-py-8'))(
-    'the lock file works with the Sentinel client of $name',
-    async ({ bin }) => {
-      const file = 'fencepost_lock.py';
-      fs.copyFileSync(join(root, 'examples/python', file), join(folder, file));
-      save('locks.py', blocksOf('use/python.md', '5.', 'python')[0]);
-      save('new.py', blocksOf('use/python.md', '# Lock in Python', 'python')[0]);
-      expect(await paste('python3 new.py', bin)).toMatch(/^writing with token \d{13,14}\n$/);
-    },
-  );
 
   test.skipIf(lacks('redis'))('a migration with a pause continues the counter', async () => {
     const redis = await startServer({ kind: 'redis' });
@@ -190,6 +168,9 @@ describe.skipIf(process.platform !== 'linux')('the guides', { timeout: 180_000 }
       const tokens: number[] = [];
       for (const heading of redlockExamples) tokens.push(await runRedlock(heading));
       for (const { bin } of pythons) tokens.push(await runPythonOnCluster(bin));
+      for (const { name, bin } of pythons) {
+        if (name === 'redis-py-8') tokens.push(await runPythonPackage(bin));
+      }
       return tokens;
     };
     const before = await runAll();

@@ -1,0 +1,319 @@
+"""Runs routines, and sends their commands through the application's client (rule 10).
+
+A routine is a generator that yields the time until which it sleeps. Any event that concerns it
+resumes it earlier, so it checks its conditions in a loop. Only one routine runs at a time, and none
+blocks. The subclasses of `Engine` supply threads or tasks for the library's calls, and a timer.
+
+Routines aren't tasks of asyncio, because `asyncio.run` cancels all tasks at its end, when jobs that
+clean up still need their extensions.
+"""
+
+import logging
+import math
+import os
+import sys
+import time
+from abc import ABC, abstractmethod
+from collections import Counter, deque
+from collections.abc import Callable, Generator, Sequence
+from contextvars import Context, copy_context
+from enum import IntEnum
+from functools import partial
+from heapq import heappop, heappush
+from itertools import count
+from typing import Any, Protocol
+
+from fencepost._errors import LockOutageError, LockRefusedError, describe_silence, is_temporary
+
+logger = logging.getLogger("fencepost")
+
+# This clock continues while the machine is suspended, which time.monotonic does only on Windows.
+if sys.platform == "win32":
+    now = time.monotonic
+else:
+    now = partial(time.clock_gettime, getattr(time, "CLOCK_BOOTTIME", time.CLOCK_MONOTONIC))
+
+OUTAGE_SECONDS = 5
+_COPY_SECONDS = 0.5
+_RETRY_SECONDS = 0.1
+_COPIES_MAX = 4
+# This leaves a third of redis-py's default pool to the application.
+_CONNECTIONS_MAX = 64
+
+type Steps[T] = Generator[float, None, T]
+type Callback = Callable[[Any, BaseException | None], None]
+
+
+class Client(Protocol):
+    """A client of redis-py or valkey-py: plain, from Sentinel, or in cluster mode."""
+
+    def execute_command(self, *args: Any, **options: Any) -> Any: ...
+
+
+class Routine:
+    """The state of one generator. Its library calls see the context variables of its creator."""
+
+    steps: Steps[None]
+    wake_at = math.inf
+    is_stopped = False  # The routine should end as soon as it can.
+
+    def __init__(self, engine: Engine) -> None:
+        self.engine, self.context, self.finished = engine, copy_context(), engine.new_flag()
+
+    @property
+    def has_job(self) -> bool:
+        """Returns whether only the application can end this routine."""
+        return False
+
+
+class Rank(IntEnum):
+    """The order in which commands get a connection."""
+
+    EXTENSION = 0
+    RELEASE = 1
+    OTHER = 2
+
+
+class Command:
+    """One command with all its copies. `sent_at` belongs to the copy that was answered."""
+
+    reply: Any = None
+    failure: BaseException | None = None
+    sent_at = due_at = 0.0
+    is_sent = is_queued = is_answered = is_refused = is_abandoned = False
+
+    def __init__(self, routine: Routine, rank: Rank, key: str, *words: str | int) -> None:
+        self.routine, self.rank, self.key, self.words = routine, rank, key, words
+        self.copies: list[float] = []  # when each copy in flight was sent
+
+
+class Engine(ABC):
+    """The routines of one `Locks` in one process. Other threads may only call `post`."""
+
+    def __init__(self, client: Any) -> None:
+        self.client, self.pid, self.is_closed = client, os.getpid(), False
+        self.routines: set[Routine] = set()
+        self.releasing = Counter[str]()
+        self._ready = deque[Routine]()
+        self._timers: list[tuple[float, int, Routine]] = []
+        self._ids, self._alarm_at, self._heard_at = count(), math.inf, 0.0
+        self._queues = [deque[Command]() for _ in Rank]
+        self._in_flight: list[dict[int, float]] = [{} for _ in Rank]  # the oldest first
+        self._login_failure: BaseException | None = None
+        self._login_due_at = 0.0
+        # With TLS, a new connection costs redis-py tens of milliseconds of CPU time. So a burst
+        # starts with few connections, and gets more only while the replies are quick.
+        self._window: float = _COPIES_MAX
+        pool_size = _find_pool_size(client)
+        # A subscription keeps a connection, which a small pool needs for extensions.
+        self.can_subscribe = pool_size >= 4
+        self._connections_max = min(_CONNECTIONS_MAX, pool_size - self.can_subscribe)
+
+    @abstractmethod
+    def post(self, action: Callable[[], object]) -> None:
+        """Has `handle` run the action soon. Never blocks, and is safe in a finalizer."""
+
+    @abstractmethod
+    def perform(self, routine: Routine, operation: Callable[[], Any], callback: Callback) -> None:
+        """Runs a call of the library in the background, and later `handle`s its callback."""
+
+    @abstractmethod
+    def defer(self, routine: Routine, hook: Callable[[], None]) -> None:
+        """Runs the application's code outside of the engine."""
+
+    @abstractmethod
+    def set_alarm(self, seconds: float) -> None:
+        """Replaces the timer that `handle`s `tick`."""
+
+    @abstractmethod
+    def new_flag(self) -> Any:
+        """Returns an event with `set` and `is_set`, for which callers can wait."""
+
+    @abstractmethod
+    def guard(self, routine: Routine) -> None:
+        """Keeps the end of the program from cutting off a routine that no caller waits for.
+
+        Like `post`, it is safe in any thread.
+        """
+
+    @property
+    def is_ours(self) -> bool:
+        """Returns false in a forked child. A fork handler would miss uWSGI, which forks in C."""
+        return os.getpid() == self.pid
+
+    def handle(self, action: Callable[[], object]) -> None:
+        """Runs an action, and then the routines that it has woken."""
+        action()
+        while self._ready:
+            self._resume(self._ready.popleft())
+        self._dispatch()
+        if self._timers and self._timers[0][0] < self._alarm_at:
+            # A suspension stops timers, so the clock is read at least once a second.
+            self._alarm_at = min(self._timers[0][0], (time := now()) + 1)
+            self.set_alarm(max(0, self._alarm_at - time))
+
+    def start(self, routine: Routine, steps: Steps[None]) -> None:
+        routine.steps = steps
+        self.routines.add(routine)
+        self.wake(routine)
+
+    def wake(self, routine: Routine) -> None:
+        self._ready.append(routine)
+
+    def stop(self, routine: Routine) -> None:
+        routine.is_stopped = True
+        self.wake(routine)
+
+    def tick(self) -> None:
+        self._alarm_at, time = math.inf, now()
+        while self._timers and self._timers[0][0] <= time:
+            wake_at, _, routine = heappop(self._timers)
+            if wake_at == routine.wake_at:
+                routine.wake_at = math.inf
+                self.wake(routine)
+
+    def close(self) -> None:
+        self.is_closed = True
+        self._ready.extend(self.routines)
+
+    def ask(
+        self, commands: Sequence[Command], until: float, should_stop: Callable[[], bool] = bool
+    ) -> Steps[bool]:
+        """Sends copies until each command has a reply. Returns false after `should_stop`."""
+        was_paused = False
+        try:
+            while not should_stop():
+                if not (pending := [each for each in commands if not each.is_answered]):
+                    return True
+                time = now()
+                # A command that waits for a connection while others get replies is in no outage.
+                if not pending[-1].is_sent:
+                    until = max(until, self._heard_at + OUTAGE_SECONDS)
+                for command in pending:
+                    self._advance(command, time, until)
+                yield (wake_at := min(until, *(each.due_at for each in pending)))
+                # A pause of this process is no outage either.
+                if now() > wake_at + 1 and not was_paused:
+                    was_paused, until = True, max(until, now() + OUTAGE_SECONDS)
+            return False
+        finally:
+            for command in commands:
+                command.is_abandoned = True
+
+    def _resume(self, routine: Routine) -> None:
+        if routine not in self.routines:
+            return
+        wake_at = next(routine.steps, None)
+        if wake_at is None:
+            self.routines.remove(routine)
+            # The context holds the caller's earlier leases, whose calls have contexts too.
+            routine.context = Context()
+            routine.finished.set()
+        elif wake_at < routine.wake_at:  # An earlier timer does no harm.
+            routine.wake_at = wake_at
+            heappush(self._timers, (wake_at, next(self._ids), routine))
+
+    def _advance(self, command: Command, time: float, until: float) -> None:
+        failure, subject = command.failure, f"{command.words[0]} for the lock {command.key!r}"
+        if time >= until and self._login_failure:
+            command.is_refused, failure = True, self._login_failure
+        if command.is_refused:
+            raise LockRefusedError(f"{subject} was refused: {failure}") from failure
+        if time >= until:
+            raise LockOutageError(
+                f"{subject} got no reply: {describe_silence(failure)}"
+            ) from failure
+        if time >= command.due_at:
+            command.due_at = time + _COPY_SECONDS
+            copy_count = sum(time < each + OUTAGE_SECONDS for each in command.copies)
+            if copy_count < _COPIES_MAX and not command.is_queued:
+                command.is_queued = True
+                self._queues[command.rank].append(command)
+            if copy_count and time >= max(self._login_due_at, self._heard_at + _COPY_SECONDS):
+                self._login_due_at = time + OUTAGE_SECONDS
+                self._try_login(command.routine)
+
+    def _try_login(self, routine: Routine) -> None:
+        """By default, redis-py repeats a refused login for so long that it looks like an outage."""
+        pool = getattr(self.client, "connection_pool", None)
+        if sentinels := getattr(getattr(pool, "sentinel_manager", None), "sentinels", None):
+            pool = sentinels[0].connection_pool
+        options = dict(getattr(pool, "connection_kwargs", {}))
+        if pool is None or options.pop("retry", None) is None:
+            return
+        connections: list[Any] = []
+
+        def connect() -> Any:
+            connections.append(pool.connection_class(**options))
+            return connections[0].connect()
+
+        def receive(_: Any, failure: BaseException | None) -> None:
+            self._login_failure = failure if failure and not is_temporary(failure) else None
+            for each in connections:
+                self.perform(routine, each.disconnect, lambda *_: None)
+
+        self.perform(routine, connect, receive)
+
+    def _dispatch(self) -> None:
+        """Gives free connections to queued commands. Acquisitions get at most half of them."""
+        if not any(self._queues):
+            return
+        time = now()
+        for copies in self._in_flight:
+            # The library may wait for a frozen node for ever.
+            while copies and copies[oldest := next(iter(copies))] + OUTAGE_SECONDS <= time:
+                del copies[oldest]
+        limits = (self._connections_max, self._window, min(self._window, self._connections_max / 2))
+        for queue, copies, limit in zip(self._queues, self._in_flight, limits, strict=True):
+            while queue and len(copies) < max(1, int(limit)) and self._has_free_connection():
+                command = queue.popleft()
+                command.is_queued = False
+                if not (command.is_abandoned or command.is_answered):
+                    self._send(command)
+
+    def _has_free_connection(self) -> bool:
+        return sum(map(len, self._in_flight)) < self._connections_max
+
+    def _send(self, command: Command) -> None:
+        copy_id, sent_at = next(self._ids), now()
+        command.is_sent, command.due_at = True, sent_at + _COPY_SECONDS
+        command.copies.append(sent_at)
+        self._in_flight[command.rank][copy_id] = sent_at
+
+        def execute() -> Any:
+            target = self.client
+            # A cluster client turns repeated TRYAGAINs into this exception, which would hide a
+            # recovery period. The node's own client shows the reply.
+            if type(command.failure).__name__ == "ClusterError":
+                node = target.get_node_from_key(command.key)
+                target = getattr(node, "redis_connection", getattr(node, "valkey_connection", node))
+            return target.execute_command(*command.words)
+
+        def receive(reply: Any, failure: BaseException | None) -> None:
+            self._in_flight[command.rank].pop(copy_id, None)
+            command.copies.remove(sent_at)
+            if failure is None:
+                self._heard_at, self._login_failure = now(), None
+                if self._queues[command.rank] and self._heard_at < sent_at + _COPY_SECONDS:
+                    self._window += 1 / self._window
+            if command.is_answered or command.is_abandoned:
+                return
+            if failure is None:
+                command.is_answered, command.reply, command.sent_at = True, reply, sent_at
+            elif not command.is_refused:
+                command.failure, command.is_refused = failure, not is_temporary(failure)
+                command.due_at = now() + _RETRY_SECONDS
+            self.wake(command.routine)
+
+        self.perform(command.routine, execute, receive)
+
+
+def _find_pool_size(client: Any) -> int:
+    """Returns how many connections the client opens to one node at most."""
+    if hasattr(client, "connection_pool"):
+        size = client.connection_pool.max_connections
+    elif hasattr(client, "get_connection_kwargs"):
+        size = client.get_connection_kwargs().get("max_connections")
+    else:
+        size = None
+    return size if isinstance(size, int) else 100
