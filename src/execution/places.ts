@@ -66,6 +66,8 @@ export class Places {
   readonly #listeners = new ChurnMap<ByteString, Listener>();
   /** When each place lapses, or its offer enters the next stage. */
   readonly #due = new Deadlines<Place>();
+  /** The listeners whose places this leader has lost during a handover that may still fail. */
+  readonly #unaware = new Set<ByteString>();
   #term = 0;
   #lastNumber = 0;
 
@@ -76,6 +78,11 @@ export class Places {
 
   get size(): number {
     return this.#byName.size;
+  }
+
+  /** Whether `expire` has nothing to do. */
+  get isIdle(): boolean {
+    return this.#byName.size + this.#unaware.size === 0;
   }
 
   get listenerCount(): number {
@@ -93,11 +100,10 @@ export class Places {
    * @param park queues a new place
    */
   renew(refused: Request, call: QueueCall, park: (it: WaitingRequest) => void): Reply | undefined {
-    const { queue, keyspace } = this.#context;
+    const { keyspace } = this.#context;
     const name = nameOf(call);
     let place = this.#byName.get(name);
-    // Such a ticket is from before a restore, and would stay behind all others.
-    let ticket = call.ticket && queue.mayHaveIssued(call.ticket) ? call.ticket : undefined;
+    let ticket = this.#findTicket(call);
     if (place !== undefined) {
       const own = place.request.ticket;
       // A copy without a ticket may have been the first to reach a new leader.
@@ -127,7 +133,10 @@ export class Places {
 
   /** Ends the places that weren't renewed, and the offers that weren't claimed. */
   expire(): void {
-    const { nowMs } = this.#context.keyspace;
+    const { keyspace } = this.#context;
+    const { nowMs } = keyspace;
+    for (const channel of this.#unaware) keyspace.publish(channel, WAKE_ALL);
+    this.#unaware.clear();
     for (let place = this.#due.takeDue(nowMs); place; place = this.#due.takeDue(nowMs)) {
       if (place.stage === 'waiting' || this.#offersOf(place).length === 0) this.#remove(place);
       else if (place.stage === 'offered') this.#askListeners(place);
@@ -135,10 +144,24 @@ export class Places {
     }
   }
 
-  /** The next leader knows no places, and lets the offers expire. */
+  /**
+   * The next leader knows no places, and lets the offers expire. Its term wakes all listeners. If a
+   * handover fails, no term begins, so this leader wakes them once it serves again.
+   */
   loseIfDeposed(): void {
-    if (this.size === 0 || this.#context.partition.servingTerm === this.#term) return;
+    const { partition } = this.#context;
+    if (this.isIdle || partition.servingTerm === this.#term) return;
+    for (const { channel } of this.#listeners.values()) this.#unaware.add(channel);
     for (const place of [...this.#byName.values()]) this.#remove(place);
+    if (partition.raft.term !== this.#term) this.#unaware.clear();
+  }
+
+  #findTicket({ ticket }: QueueCall): Ticket | undefined {
+    const { queue, keyspace } = this.#context;
+    // Such a ticket is from before a restore, and would stay behind all others.
+    if (ticket === undefined || !queue.mayHaveIssued(ticket)) return undefined;
+    // Log time continues from the last entry, so an earlier leader's may have been ahead.
+    return ticket.sinceMs > keyspace.nowMs ? { ...ticket, sinceMs: keyspace.nowMs } : ticket;
   }
 
   #add(
@@ -213,8 +236,12 @@ export class Places {
 
   /** Called once the place's second run is committed, or its wait has ended otherwise. */
   #noteDone(place: Place, { kind }: Reply): void {
-    if (kind !== 'integer' && kind !== 'array') return this.#remove(place);
     if (this.#byName.get(place.name) !== place) return;
+    if (kind !== 'integer' && kind !== 'array') {
+      // A call that was asked may answer with its last try or its release.
+      this.#noteHeard(place);
+      return this.#remove(place);
+    }
     place.stage = 'offered';
     place.offeredMs = this.#context.keyspace.nowMs;
     this.#setDue(place, place.offeredMs + timing.offerMs / 2);

@@ -158,7 +158,7 @@ export class WaitQueue {
   mayHaveIssued(ticket: Ticket): boolean {
     this.#followTerm();
     const last = { term: this.#term, sequence: this.#lastSequence, sinceMs: 0 };
-    return compareTickets(ticket, last) <= 0 && ticket.sinceMs <= this.#partition.keyspace.nowMs;
+    return compareTickets(ticket, last) <= 0;
   }
 
   /** Returns false if too many requests already wait. One that returns has kept its room. */

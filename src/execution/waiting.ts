@@ -284,7 +284,7 @@ export class Waiting {
   #serveChanged(context: PartitionContext): boolean {
     const { queue, places, pollers, partition } = context;
     if (!pollers.isEmpty) pollers.expire();
-    if (places.size > 0 && partition.ready) places.expire();
+    if (!places.isIdle && partition.ready) places.expire();
     if (queue.size === 0 || !partition.ready) return true;
     admitDue(context);
     const untilMicros = this.#options.turn.readClock() + limits.turnMicrosMax;

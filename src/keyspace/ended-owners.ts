@@ -62,7 +62,7 @@ export class EndedOwners {
   }
 
   /** Adds the note that ends an owner, unless it has ended before. Returns the first `wasHeld`. */
-  end(keyspace: Keyspace, lock: OwnerOfLock, wasHeld: boolean): boolean {
+  end(keyspace: Pick<Keyspace, 'publish'>, lock: OwnerOfLock, wasHeld: boolean): boolean {
     this.#hash(lock);
     const first = this.#find();
     if (first === undefined) keyspace.publish(noteChannel, this.#encode(wasHeld), 'spublish');

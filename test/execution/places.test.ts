@@ -1,5 +1,6 @@
 import { describe, expect, onTestFinished, test } from 'vitest';
 import { limits } from '../../src/base/limits.ts';
+import { replicaOf } from '../../src/raft/types.ts';
 import { plainReply } from '../harness/small-client.ts';
 import { SmallCluster, type SmallClusterOptions } from '../harness/small-cluster.ts';
 import { stateOf, take, talk } from '../routing/wire.ts';
@@ -205,6 +206,24 @@ describe('an offer', () => {
     expect([waiters('j'), stateOf(cluster, 'k'), heard()]).toEqual(['', 'free', ['a', 'a', '']]);
   });
 
+  test.each(['KUNLOCK k b FINAL 0', 'KLOCK k b 60000'])(
+    'that is unclaimed spares a listener whose asked call has ended with %s',
+    (end) => {
+      const { cluster, ask, queue, listen } = start();
+      const heard = listen('p');
+      queue('holder');
+      queue('dead', notify('dead'));
+      for (const owner of 'ab') queue(owner, notify('p'));
+      cluster.node(2).open().say('KLOCK k later 60000 WAIT 30000');
+      ask('KUNLOCK k holder');
+      cluster.run(1_100);
+      expect(heard()).toEqual(['b']);
+      ask(end);
+      cluster.run(1_100);
+      expect(stateOf(cluster, 'k')).toBe('a +1');
+    },
+  );
+
   test.each(['', 'SHARED'])('counts as a grant only once it is claimed (%s)', (mode) => {
     const { cluster, ask, queue, partitions } = start();
     const events = () =>
@@ -270,6 +289,33 @@ test('a new leader wakes all listeners, and their tickets restore the order', ()
   expect(waiters()).toBe('a,b,c,new');
 });
 
+test('a ticket keeps its position if the log time of the new leader is behind it', () => {
+  const { cluster, queue, waiters } = start();
+  queue('holder');
+  const [term, sequence] = ticketOf(queue('a')).split('-');
+  cluster.lead(2);
+  queue('new');
+  const place = queue('a', '', `${term}-${sequence}-${cluster.timeMs + 1_000}`);
+  expect(waiters()).toBe('a,new');
+  expect(Number(ticketOf(place).split('-')[2])).toBeLessThanOrEqual(cluster.timeMs);
+});
+
+test('a leader that has given up a handover wakes the listeners whose places it has lost', () => {
+  const { cluster, queue, listen, waiters } = start();
+  const heard = listen('p');
+  queue('holder');
+  queue('a', notify('p'));
+  const raft = cluster.node(1).raft(1);
+  const { term } = raft;
+  cluster.cut(1, 2);
+  cluster.node(1).open().say('SET other x');
+  raft.transferLeadership(replicaOf(2, 1));
+  while (raft.transferring) cluster.run(50);
+  cluster.heal();
+  cluster.run(200);
+  expect([raft.term, waiters(), heard()]).toEqual([term, '', ['']]);
+});
+
 test('a wake-up channel may have a prefix, matches no pattern, and is not listed', () => {
   const { cluster, ask, queue } = start();
   const [own, spy] = [cluster.node(1).open(), cluster.node(1).open()];
@@ -282,6 +328,11 @@ test('a wake-up channel may have a prefix, matches no pattern, and is not listed
   cluster.run(50);
   expect([take(own), take(spy)]).toEqual([expect.stringMatching(/secret$/), '']);
   expect(talk(cluster.node(1).open(), 'PUBSUB CHANNELS')).toBe('*0');
+});
+
+test('NOTIFY refuses a channel that is too long for a subscription', () => {
+  const reply = start().queue('a', notify('p'.repeat(limits.keyBytesMax)));
+  expect(reply).toMatch(/^ERR the channel of NOTIFY can have at most 16000 bytes/);
 });
 
 test('QUEUE names a node of 0.11.0, while WAIT and FINAL keep working', () => {

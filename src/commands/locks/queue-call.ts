@@ -1,6 +1,7 @@
 import type { ByteString } from '../../base/byte-string.ts';
+import { limits } from '../../base/limits.ts';
 import { isWakeChannel, wakeMark } from '../../base/wake-channel.ts';
-import { type ErrorReply, error } from '../../resp/reply.ts';
+import { type ErrorReply, error, ownError } from '../../resp/reply.ts';
 import type { Ticket } from '../connection/work.ts';
 import type { OwnedLocks } from './async-waits.ts';
 
@@ -22,7 +23,9 @@ export interface QueueCall extends OwnedLocks, Pick<QueueOptions, 'channel'> {
 export function findQueueError({ ticket, channel }: QueueOptions): ErrorReply | undefined {
   if (ticket === undefined) return channel === undefined ? undefined : NOTIFY_WITHOUT_QUEUE;
   if (ticket !== '0' && !ticketPattern.test(ticket)) return INVALID_TICKET;
-  return channel === undefined || isWakeChannel(channel) ? undefined : INVALID_CHANNEL;
+  if (channel === undefined) return undefined;
+  if (channel.length > limits.keyBytesMax) return CHANNEL_TOO_LONG;
+  return isWakeChannel(channel) ? undefined : INVALID_CHANNEL;
 }
 
 export function encodeTicket({ term, sequence, sinceMs }: Ticket): ByteString {
@@ -40,5 +43,11 @@ const ticketPattern = /^([1-9]\d{0,15})-(\d{1,16})-(\d{1,16})$/;
 const NOTIFY_WITHOUT_QUEUE = error('ERR NOTIFY needs QUEUE');
 
 const INVALID_TICKET = error('ERR QUEUE needs 0, or the ticket from its last reply');
+
+/** No client could subscribe to such a channel. */
+const CHANNEL_TOO_LONG = ownError(
+  'size',
+  `ERR the channel of NOTIFY can have at most ${limits.keyBytesMax} bytes`,
+);
 
 const INVALID_CHANNEL = error(`ERR the channel of NOTIFY must contain ${wakeMark}`);

@@ -151,7 +151,8 @@ function parseOptions(
       isEphemeral = true;
       continue;
     }
-    const isNew = option === 'FINAL' ? token === undefined : option === 'KEEP' && !keepMs;
+    const isNew =
+      option === 'FINAL' ? token === undefined : option === 'KEEP' && keepMs === undefined;
     at += 1;
     if (!isNew || at === args.length) return SYNTAX_ERROR;
     const number = parseInteger(args[at] ?? '');

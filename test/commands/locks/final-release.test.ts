@@ -139,6 +139,17 @@ test.each(['', ' SHARED'])(
   },
 );
 
+test.each(['', ' SHARED'])('a recovery period accepts final releases (%s)', (mode) => {
+  const { cluster, ask } = start();
+  const [kept, freed] = [...'jk'].map((key) => ask(`KLOCK ${key} a 60000${mode}`));
+  const partition = cluster.node(1).partition(1);
+  partition.policies.recovery.callFor(partition.keyspace);
+  cluster.run(50);
+  expect(ask('KLOCK i a 1000')).toMatch(/^TRYAGAIN the server has recovered/);
+  const releases = ['i a FINAL 0', `j a FINAL ${kept} KEEP 90000`, `k a FINAL ${freed}`];
+  expect(releases.map((line) => ask(`KUNLOCK ${line}`))).toEqual([0, 1, 1]);
+});
+
 test('KEEP releases at once if the job has lasted longer', () => {
   const { cluster, ask } = start();
   const token = ask('KLOCK k a 60000');
@@ -152,6 +163,7 @@ test.each([
   ['KUNLOCK k a FINAL -1', 'not an integer'],
   ['KUNLOCK k a FINAL 0 FINAL 0', 'syntax error'],
   ['KUNLOCK k a FINAL 0 CALL 1', 'syntax error'],
+  ['KUNLOCK k a FINAL 0 KEEP 0 KEEP 5', 'syntax error'],
   ['KUNLOCK k a KEEP 5', 'KEEP needs FINAL'],
   ['KUNLOCK k a FINAL 0 KEEP 90000', "longer than 'max-ttl'"],
   ['KMUNLOCK 1 k a EPHEMERAL', 'syntax error'],
