@@ -20,6 +20,7 @@ import { membershipMutants } from './membership-mutants.ts';
 import type { Mutant } from './mutant.ts';
 import { nodeMutants } from './node-mutants.ts';
 import { pollerMutants } from './poller-mutants.ts';
+import { queueMutants } from './queue-mutants.ts';
 import { recoveryMutants } from './recovery-mutants.ts';
 import { rollbackMutants } from './rollback-mutants.ts';
 import { successionMutants } from './succession-mutants.ts';
@@ -37,6 +38,7 @@ export const mutants: readonly Mutant[] = [
   ...connectionMutants,
   ...loginMutants,
   ...asyncWaitMutants,
+  ...queueMutants,
   ...clientMutants,
   ...voteMutants,
   ...lateMutants,

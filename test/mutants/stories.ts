@@ -5,6 +5,7 @@ import { SmallCluster } from '../harness/small-cluster.ts';
 import { stateOf, take, talk, waitFor } from '../routing/wire.ts';
 import { clientStories } from '../sim/real-client/stories.ts';
 import { lateStories } from './late-stories.ts';
+import { queueStories } from './queue-stories.ts';
 import { assertReplies, assertSame } from './story-checks.ts';
 
 /**
@@ -18,6 +19,7 @@ export const stories = {
   'after a snapshot, an acquisition never gets LATE for a lock that it holds': skipReceipt,
   'a node that closes a connection ends its waits with an error': closeWhilePolling,
   ...lateStories,
+  ...queueStories,
   ...clientStories,
 } as const;
 

@@ -39,6 +39,7 @@ const clientCounts: Readonly<Record<keyof Clients, keyof RunCounts | undefined>>
   lateClientCount: 'lateDropped',
   lateLockClientCount: 'lateUnlocks',
   asyncClientCount: 'asyncServed',
+  queueClientCount: 'queueServed',
   heartbeatClientCount: undefined,
   overloadClientCount: undefined,
   listClientCount: undefined,

@@ -37,6 +37,7 @@ export const usage = `usage: npm run sim -- [options]
   --clock-tokens every seed has clock-based tokens
   --late-locks  almost all requests come from a lock client whose node is delayed
   --async-waits most requests come from clients that wait with ASYNC
+  --queues      most requests come from callers that use QUEUE and FINAL through pools
   --client      all requests come from applications with the real FencepostClient
   --cover       run a few seeds from --seed on, until every kind of fault and client occurred
   --every-invariant fail if there is an invariant that no seed could have violated
@@ -68,6 +69,7 @@ export function parseOptions(args: readonly string[]): SimOptions {
       'clock-tokens': { type: 'boolean', default: false },
       'late-locks': { type: 'boolean', default: false },
       'async-waits': { type: 'boolean', default: false },
+      queues: { type: 'boolean', default: false },
       client: { type: 'boolean', default: false },
       cover: { type: 'boolean', default: false },
       'every-invariant': { type: 'boolean', default: false },

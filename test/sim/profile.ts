@@ -67,6 +67,8 @@ export interface Clients {
   readonly lateLockClientCount: number;
   /** The number of clients that wait with `ASYNC`. */
   readonly asyncClientCount: number;
+  /** The number of processes that wait with `QUEUE`, and release with `FINAL`. */
+  readonly queueClientCount: number;
   /** The number of clients that release locks with a plain DEL. Three correct ones join them. */
   readonly workerClientCount: number;
   /** The number of clients that log in and reconnect while the users change. */
@@ -175,6 +177,7 @@ export interface Knobs {
   readonly waitingPerKeyMax: number;
   readonly clientPollCountMax: number;
   readonly returningWaitCountMax: number;
+  readonly endedOwnerCountMax: number;
 }
 
 /** The kinds of runs that concentrate on one subject. Each is also a flag of `npm run sim`. */
@@ -185,6 +188,7 @@ export const focuses = [
   'clock-tokens',
   'late-locks',
   'async-waits',
+  'queues',
   'client',
 ] as const;
 
@@ -220,6 +224,7 @@ const clientCounts: Clients = {
   lateClientCount: 2,
   lateLockClientCount: 1,
   asyncClientCount: 2,
+  queueClientCount: 2,
   workerClientCount: 3,
   loginClientCount: 3,
 };
@@ -246,6 +251,9 @@ const waitLimits = {
   waitingPerKeyMax: limits.waitingPerKeyMax,
   clientPollCountMax: limits.clientPollCountMax,
 };
+
+/** The product's limit, which a run overwrites. */
+const { endedOwnerCountMax } = limits;
 
 /** The faults of nodes that make a difference to a client. */
 const visibleFaults: readonly FaultKind[] = [
@@ -277,7 +285,8 @@ export function needsPeers(focus: Focus | undefined): boolean {
 }
 
 function drawGeneral(prng: Prng, { focus, isLong, ...options }: ProfileOptions): Profile {
-  const nodeCounts = focus === 'client' ? [1, 3, 3] : [needsPeers(focus) ? 5 : 1, 3, 3, 3, 5];
+  const isAboutClients = focus === 'client' || focus === 'queues';
+  const nodeCounts = isAboutClients ? [1, 3, 3] : [needsPeers(focus) ? 5 : 1, 3, 3, 3, 5];
   const nodeCount = options.nodeCount ?? prng.pick(nodeCounts);
   const pace = isLong ? drawLongPace(prng) : drawShortPace(prng);
   // A short run has time for only a few faults, so some runs repeat a few kinds.
@@ -349,6 +358,8 @@ function fieldsOf(focus: Focus, drawn: Profile, prng: Prng): ProfileFields {
       return { ...alone, workerClientCount: 4, knobs: { stepsPerClockRead: 10_000 } };
     case 'async-waits':
       return { ...alone, clientCount: drawn.clientCount, asyncClientCount: 2 };
+    case 'queues':
+      return drawQueueFields(prng);
     case 'client':
       return drawClientFields(prng, drawn);
     case 'late-locks':
@@ -377,6 +388,25 @@ function fieldsOf(focus: Focus, drawn: Profile, prng: Prng): ProfileFields {
         },
       };
   }
+}
+
+/** Order counts only without faults, so a quarter of these runs have none in the cluster. */
+function drawQueueFields(prng: Prng): ProfileFields {
+  return {
+    ...noClients,
+    ...(prng.oneIn(4) && { faults: [], hasClockTokens: false }),
+    clientCount: 1,
+    asyncClientCount: prng.oneIn(4) ? 1 : 0,
+    queueClientCount: 3,
+    keyCount: 1,
+    partitionCount: prng.pick([1, 1, 1, 2]),
+    safetyMs: 10_000,
+    faultEveryMs: prng.pick([500, 1_000, 2_000]),
+    thinkMs: prng.pick([400, 1_000]),
+    ttlMsMax: prng.pick([300, 2_000]),
+    encodesMessages: false,
+    knobs: { comparisonMs: 10_000, checkpointKeysPerTurn: 500 },
+  };
 }
 
 /** The other runs test the log and the store, so these spend their time on the client. */
@@ -496,6 +526,7 @@ function drawKnobs(prng: Prng): Knobs {
     usersWaitMs: prng.pick([1, 1, 300, 3_000]),
     ...waitLimits,
     returningWaitCountMax: prng.pick([1, 3, 256]),
+    endedOwnerCountMax: prng.oneIn(8) ? 8 : endedOwnerCountMax,
   };
 }
 

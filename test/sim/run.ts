@@ -54,6 +54,15 @@ export interface RunCounts extends Partial<ApplicationCounts> {
   readonly asyncRevoked: number;
   readonly asyncLocksLeft: number;
   readonly asyncPassedOver: number;
+  /** The calls with `QUEUE`, their offers, and their stopped processes; see `PlaceChecker`. */
+  readonly queueServed: number;
+  readonly queueOffers: number;
+  readonly queueStops: number;
+  /** Their releases, the late copies that those refused, and the rest; see `FinalChecker`. */
+  readonly finalReleases: number;
+  readonly finalRefusals: number;
+  readonly finalForgotten: number;
+  readonly finalLocksLeft: number;
   /** Confirmed requests for ephemeral locks. */
   readonly ephemeral: number;
   /** Checked replies to pipelined commands. */
@@ -220,6 +229,7 @@ function resultOf(seed: number, world: World, violation: BrokenInvariant | undef
     asyncRevoked: world.asyncWaits.revokedCount,
     asyncPassedOver: world.asyncWaits.passedCount,
     asyncLocksLeft: world.asyncWaits.leftCount,
+    ...queueCountsOf(world),
     findings: world.findings.findingCount,
     delayedByNetwork: world.findings.delayedByNetworkCount,
     delayedInCluster: world.findings.delayedInClusterCount,
@@ -238,6 +248,20 @@ function resultOf(seed: number, world: World, violation: BrokenInvariant | undef
   const tested = testedIn(counts, profile);
   return { seed, hash: scheduler.hash, profile, counts, faultsByKind, violation, tested, gaps };
 }
+
+function queueCountsOf({ places, finals }: World): Pick<RunCounts, QueueCount> {
+  return {
+    queueServed: places.servedCount,
+    queueOffers: places.offerCount,
+    queueStops: places.stoppedCount,
+    finalReleases: finals.releasedCount,
+    finalRefusals: finals.refusedCount,
+    finalForgotten: finals.forgottenCount,
+    finalLocksLeft: finals.leftCount,
+  };
+}
+
+type QueueCount = Extract<keyof RunCounts, `queue${string}` | `final${string}`>;
 
 /** Leaves out the invariants whose checks pass without any effort of the server in this run. */
 function testedIn({ faults, memberChanges }: RunCounts, profile: Profile): Set<Invariant> {

@@ -3,12 +3,20 @@ import {
   generalInvariants,
   type Invariant,
   partialInvariants,
+  queueInvariants,
 } from './checkers/invariants.ts';
 import type { SimOptions } from './options.ts';
+import type { Focus } from './profile.ts';
 import { findOverused } from './real-client/excuses.ts';
 import type { RunCounts, RunResult } from './run.ts';
 
 export type CountedResult = Omit<RunResult, 'seed' | 'hash' | 'profile'>;
+
+const ownInvariants: Partial<Record<Focus, readonly Invariant[]>> = {
+  partial: partialInvariants,
+  client: clientInvariants,
+  queues: queueInvariants,
+};
 
 /** Adds up the results of all seeds. */
 export class Totals {
@@ -23,8 +31,7 @@ export class Totals {
   readonly #needsEveryInvariant: boolean;
 
   constructor({ focus, everyInvariant }: Pick<SimOptions, 'focus' | 'everyInvariant'>) {
-    const own = { partial: partialInvariants, client: clientInvariants };
-    const invariants = focus === 'partial' || focus === 'client' ? own[focus] : generalInvariants;
+    const invariants = (focus && ownInvariants[focus]) ?? generalInvariants;
     this.#testCounts = new Map(invariants.map((invariant) => [invariant, 0]));
     this.#needsEveryInvariant = everyInvariant;
   }

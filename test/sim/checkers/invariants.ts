@@ -9,6 +9,19 @@ export type Invariant =
   | (typeof clientInvariants)[number]
   | ScenarioInvariant;
 
+/** The invariants of `QUEUE` and `FINAL`, which a search with `--queues` must test. */
+export const queueInvariants = [
+  'a ticket keeps its position',
+  'a punctual waiter keeps its turn',
+  'no waiter starves on an idle lock',
+  'no client gets the token of an offer',
+  'an owner that has ended gets no lease',
+  'a final release leaves no lock',
+  'every copy of a final release gets the same reply',
+  'a release in time shows no loss',
+  'no place outlasts its client',
+] as const;
+
 /** The invariants that a search without a focus must test. */
 export const generalInvariants = [
   // Consensus and membership.
@@ -95,6 +108,8 @@ export const generalInvariants = [
   'a silent connection keeps no lock from others',
   'a token that was written is not revoked',
   'the counts of waits return to zero',
+
+  ...queueInvariants,
 
   // Transactions.
   'MULTI queues commands',

@@ -17,6 +17,8 @@ const answerTicks = 200;
 const lagTicks = 20;
 /** No simulated client waits, or stops reading, for as long. */
 const patienceMs = 20_000;
+/** The longest pace of a short queue, the grace period, an offer, and a margin. */
+const placeMsMax = 12_000;
 const stepTicks = 10;
 const probeTtlMs = 60_000;
 
@@ -76,6 +78,7 @@ export async function probe(world: World, advance: (ms: number) => Promise<void>
   await waitUntil(() => world.findOpenRequest() === undefined, tickCount + patienceMs / tickMs);
   const hanging = world.findOpenRequest();
   if (world.profile.asyncClientCount > 0) await advance(withdrawalMicrosMax / 1_000);
+  await waitUntil(() => findPlaces(nodes) === undefined, tickCount + placeMsMax / tickMs);
   const due = committedIndexesOf(world);
   await advance(lagTicks * tickMs);
   check(hanging === undefined, 'no request hangs', () => `${hanging?.join(' ')}`);
@@ -98,6 +101,25 @@ export async function probe(world: World, advance: (ms: number) => Promise<void>
   world.collections.finish();
   world.pipelines.finish();
   world.asyncWaits.settle(stoppedAtMicros);
+  finishQueues(world, nodes);
+}
+
+function finishQueues({ profile, finals }: World, nodes: readonly SimNode[]): void {
+  if (profile.queueClientCount === 0) return;
+  const places = findPlaces(nodes);
+  check(places === undefined, 'no place outlasts its client', () => `${places}`);
+  finals.finish();
+}
+
+/** Describes a node that still has places or listeners, or still counts some. */
+function findPlaces(nodes: readonly SimNode[]): string | undefined {
+  for (const { nodeId, process } of nodes) {
+    const { data = [], placeRoom } = process?.router?.partitions ?? {};
+    const sizes = data.flatMap(({ places }) => [places.size, places.listenerCount]);
+    const counts = [...sizes, placeRoom?.count ?? 0, placeRoom?.bytes ?? 0];
+    if (counts.some((count) => count !== 0)) return `node ${nodeId} has ${counts.join()}`;
+  }
+  return undefined;
 }
 
 /** Returns whether exactly the intended members are the voters of every group. */

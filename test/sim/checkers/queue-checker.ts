@@ -42,7 +42,7 @@ export class QueueChecker {
   readonly #book: LeaseBook;
   /** By node and partition, then by request id. */
   readonly #queues = new Map<string, Map<string, Queued>>();
-  /** By request id, and by owner: the last ticket that any leader's queue has shown. */
+  /** By request id and owner, and by owner: the last ticket that any leader's queue has shown. */
   readonly #tickets = new Map<string, Ticket>();
   /** By node and partition: the term of its last entry, and the log time at which that began. */
   readonly #terms = new Map<string, { readonly term: number; readonly sinceMs: number }>();
@@ -72,7 +72,8 @@ export class QueueChecker {
       const sinceMs = known?.get(requestId)?.sinceMs ?? nowMs;
       queue.set(requestId, { db, key: args[1] ?? '', ticket, sinceMs });
       const owner = args[args[0] === 'KMLOCK' ? 2 + Number(args[1]) : 2];
-      this.#tickets.set(requestId, ticket).set(`owner ${owner}`, ticket);
+      // The places of different partitions may have the same id.
+      this.#tickets.set(`${requestId} ${owner}`, ticket).set(`owner ${owner}`, ticket);
     }
     this.#queues.set(name, queue);
   }
@@ -146,7 +147,7 @@ export class QueueChecker {
    * lock at once, no queue shows that request.
    */
   #findTicket(requestId: string, owner: string): Ticket | undefined {
-    const own = this.#tickets.get(requestId);
+    const own = this.#tickets.get(`${requestId} ${owner}`);
     return own ?? (requestId.startsWith('w') ? this.#tickets.get(`owner ${owner}`) : undefined);
   }
 

@@ -5,7 +5,7 @@ import type { TrustBook } from '../checkers/trust-book.ts';
 import { check, Violation } from '../checkers/violation.ts';
 import type { Profile } from '../profile.ts';
 import { ClientConnection, type ConnectionOptions } from './client-connection.ts';
-import { type Operation, permitCount, type Sharing } from './operation.ts';
+import { commandFor, modeOf, type Operation, type Sharing } from './operation.ts';
 import { ownerCountMaxOf, permitsKey, sharedKey } from './sim-client.ts';
 
 export interface AsyncWaitClientOptions extends ConnectionOptions {
@@ -143,10 +143,9 @@ export class AsyncWaitClient {
     this.#callCount += 1;
     const owner = `async.${clientId}.${this.#callCount}`;
     const id = checker.sent({ keys, owner, nodeId });
-    const mode = sharing === 'LIMIT' ? ['LIMIT', `${permitCount}`] : [sharing ?? []].flat();
     const waitMs = prng.between(1, longestMs);
     const wait = ['WAIT', `${waitMs}`, 'ASYNC', `${id}`];
-    const args = [...commandFor('LOCK', keys), owner, `${ttlMs}`, ...mode, ...wait];
+    const args = [...commandFor('LOCK', keys), owner, `${ttlMs}`, ...modeOf(sharing), ...wait];
     const times = { sentAtMicros: scheduler.nowMicros, queuedAtMicros: undefined };
     const call: Call = { ...locks, ...times, owner, args, waitMs, isCancelled: false };
     this.#waiting.set(id, call);
@@ -313,10 +312,6 @@ export class AsyncWaitClient {
 }
 
 const oneResult = 'a queued wait gets exactly one result';
-
-function commandFor(verb: 'LOCK' | 'UNLOCK', keys: readonly string[]): readonly string[] {
-  return keys.length === 1 ? [`K${verb}`, ...keys] : [`KM${verb}`, `${keys.length}`, ...keys];
-}
 
 function acquisitionsOf({ keys, owner, ttlMs, sharing }: Call): readonly Operation[] {
   return keys.map((key) => ({ kind: 'acquire', key, owner, ttlMs, sharing }));

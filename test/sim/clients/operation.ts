@@ -61,8 +61,7 @@ function argsOf(operation: Operation, spelling: Spelling, scripts: Scripts): rea
       const { owner, ttlMs, waitMs = 0, sharing } = operation;
       if (spelling === 'own') {
         const wait = waitMs > 0 ? ['WAIT', `${waitMs}`] : [];
-        const mode = sharing === 'LIMIT' ? ['LIMIT', `${permitCount}`] : (sharing ?? []);
-        return ['KLOCK', key, owner, `${ttlMs}`, ...[mode].flat(), ...wait];
+        return ['KLOCK', key, owner, `${ttlMs}`, ...modeOf(sharing), ...wait];
       }
       return ['SET', key, owner, 'NX', 'PX', `${ttlMs}`];
     }
@@ -78,6 +77,15 @@ function argsOf(operation: Operation, spelling: Spelling, scripts: Scripts): rea
       if (spelling === 'own') return ['KGET', key];
       return [spelling === 'redis' ? 'GET' : 'PTTL', key];
   }
+}
+
+/** Returns the words of a command up to its owner. */
+export function commandFor(verb: 'LOCK' | 'UNLOCK', keys: readonly string[]): readonly string[] {
+  return keys.length === 1 ? [`K${verb}`, ...keys] : [`KM${verb}`, `${keys.length}`, ...keys];
+}
+
+export function modeOf(sharing: Sharing | undefined): readonly string[] {
+  return sharing === 'LIMIT' ? ['LIMIT', `${permitCount}`] : [sharing ?? []].flat();
 }
 
 function evalOf(script: string, spelling: Spelling, { sha1Hex }: Scripts): readonly string[] {

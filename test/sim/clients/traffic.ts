@@ -2,12 +2,14 @@ import { Prng } from '../../harness/prng.ts';
 import type { AsyncWaitChecker } from '../checkers/async-wait-checker.ts';
 import type { CollectionChecker } from '../checkers/collection-checker.ts';
 import type { EphemeralChecker } from '../checkers/ephemeral-checker.ts';
+import type { FinalChecker } from '../checkers/final-checker.ts';
 import type { GuardChecker } from '../checkers/guard-checker.ts';
 import type { LateChecker } from '../checkers/late-checker.ts';
 import type { LeaseBook } from '../checkers/lease-book.ts';
 import type { LoginChecker } from '../checkers/login-checker.ts';
 import type { MessageChecker } from '../checkers/message-checker.ts';
 import type { PipelineChecker } from '../checkers/pipeline-checker.ts';
+import type { PlaceChecker } from '../checkers/place-checker.ts';
 import type { ReplyChecker } from '../checkers/reply-checker.ts';
 import type { TransactionChecker } from '../checkers/transaction-checker.ts';
 import type { TrustBook } from '../checkers/trust-book.ts';
@@ -30,6 +32,7 @@ import { LoginClient } from './login-client.ts';
 import { OverloadClient, type OverloadClientOptions } from './overload-client.ts';
 import { PipelineClient } from './pipeline-client.ts';
 import { correctPrograms, type ProgramName } from './programs.ts';
+import { QueueClient } from './queue-client.ts';
 import { RedlockClient } from './redlock-client.ts';
 import type { ClientCounts, ClientPort } from './sim-client.ts';
 import { TransactionClient } from './transaction-client.ts';
@@ -40,7 +43,7 @@ import { WorkerClient, type WorkerClientOptions } from './worker-client.ts';
 /**
  * A client that runs transactions, pipelines or batches, uses channels, collections, ephemeral
  * locks, Redlock or caches, locks carelessly, sends heartbeats, flushes a database, overloads a
- * node, times out, or waits with `ASYNC`.
+ * node, times out, or waits with `ASYNC` or `QUEUE`.
  */
 export interface OtherClient {
   start(): void;
@@ -62,6 +65,8 @@ export interface TrafficOptions {
   readonly guard: GuardChecker;
   readonly late: LateChecker;
   readonly asyncWaits: AsyncWaitChecker;
+  readonly places: PlaceChecker;
+  readonly finals: FinalChecker;
   readonly logins: LoginChecker;
   readonly nodes: UserAdminOptions['nodes'];
   readonly strikeNow: () => void;
@@ -163,11 +168,22 @@ export function otherClients(options: TrafficOptions): readonly OtherClient[] {
   for (const List of profile.listClientCount > 0 ? listClients : []) {
     clients.push(new List({ ...connection(clients.length), nodeCount: profile.nodeCount }));
   }
-  for (let at = 0; at < profile.asyncClientCount; at += 1) {
-    const own = { ...options, checker: options.asyncWaits };
-    clients.push(new AsyncWaitClient({ ...own, ...connection(clients.length) }));
-  }
-  return [...clients, ...loginClients(options, (at) => connection(clients.length + at))];
+  const next = (at: number): ConnectionOptions => connection(clients.length + at);
+  clients.push(...waitingClients(options, next));
+  return [...clients, ...loginClients(options, next)];
+}
+
+function waitingClients(
+  options: TrafficOptions,
+  connection: (at: number) => ConnectionOptions,
+): readonly OtherClient[] {
+  const { asyncClientCount, queueClientCount } = options.profile;
+  const favourite = options.prng.u32();
+  return Array.from({ length: asyncClientCount + queueClientCount }, (_, at) => {
+    const own = { ...options, ...connection(at) };
+    if (at >= asyncClientCount) return new QueueClient({ ...own, favourite });
+    return new AsyncWaitClient({ ...own, checker: options.asyncWaits });
+  });
 }
 
 function loginClients(

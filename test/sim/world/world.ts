@@ -1,4 +1,5 @@
 import { limits } from '../../../src/base/limits.ts';
+import { isWakeChannel } from '../../../src/base/wake-channel.ts';
 import { refusalCode } from '../../../src/cluster/admission.ts';
 import { firstIncarnation } from '../../../src/cluster/member-record.ts';
 import type { CloseReason } from '../../../src/commands/connection/session.ts';
@@ -23,6 +24,7 @@ import {
 } from '../checkers/async-wait-checker.ts';
 import { CollectionChecker } from '../checkers/collection-checker.ts';
 import { EphemeralChecker } from '../checkers/ephemeral-checker.ts';
+import { FinalChecker } from '../checkers/final-checker.ts';
 import { FindingChecker } from '../checkers/finding-checker.ts';
 import { GroupChecker, type OnCommitted } from '../checkers/group-checker.ts';
 import { findNote, GuardChecker } from '../checkers/guard-checker.ts';
@@ -32,6 +34,7 @@ import { LeaseBook } from '../checkers/lease-book.ts';
 import { isDenial, LoginChecker } from '../checkers/login-checker.ts';
 import { MessageChecker } from '../checkers/message-checker.ts';
 import { PipelineChecker } from '../checkers/pipeline-checker.ts';
+import { PlaceChecker } from '../checkers/place-checker.ts';
 import { QueueChecker } from '../checkers/queue-checker.ts';
 import { ReplyChecker } from '../checkers/reply-checker.ts';
 import { TokenChecker } from '../checkers/token-checker.ts';
@@ -42,6 +45,7 @@ import { redlockKeys, VoteChecker } from '../checkers/vote-checker.ts';
 import { asyncRequestCountMax } from '../clients/async-wait-client.ts';
 import { batchCountMax } from '../clients/batch-client.ts';
 import { stringsOf } from '../clients/collection-request.ts';
+import { queueRequestCountMax } from '../clients/queue-client.ts';
 import { inFlightMax } from '../clients/redlock-client.ts';
 import {
   type ClientCounts,
@@ -112,10 +116,10 @@ export class World {
   readonly book: LeaseBook;
   readonly replies: ReplyChecker;
   readonly transactions: TransactionChecker;
-  readonly messages: MessageChecker;
+  readonly messages = new MessageChecker(() => this.scheduler.nowMicros);
   readonly queues: QueueChecker;
   readonly collections: CollectionChecker;
-  readonly ephemeral: EphemeralChecker;
+  readonly ephemeral = new EphemeralChecker();
   readonly pipelines = new PipelineChecker();
   readonly logins = new LoginChecker(() => this.scheduler.nowMicros);
   readonly tokens = new TokenChecker();
@@ -124,6 +128,8 @@ export class World {
   readonly findings: FindingChecker;
   readonly late: LateChecker;
   readonly asyncWaits: AsyncWaitChecker;
+  readonly places: PlaceChecker;
+  readonly finals: FinalChecker;
   readonly clientCounts: ClientCounts = {
     sent: 0,
     done: 0,
@@ -173,8 +179,6 @@ export class World {
     this.#trust = new TrustBook(scheduler, this.book);
     this.transactions = new TransactionChecker(this.book);
     this.collections = new CollectionChecker(this.book);
-    this.ephemeral = new EphemeralChecker();
-    this.messages = new MessageChecker(() => scheduler.nowMicros);
     this.queues = new QueueChecker(this.book);
     this.asyncWaits = new AsyncWaitChecker(this.book);
     this.votes = new VoteChecker(this.book, () => scheduler.nowMicros);
@@ -196,6 +200,8 @@ export class World {
       nowMicros,
     });
     this.late = new LateChecker({ profile, nowMicros });
+    this.places = new PlaceChecker({ book, nowMicros, health: () => this.health });
+    this.finals = new FinalChecker({ book, nowMicros, partitionCount: profile.partitionCount });
     this.groups = this.#makeGroups();
     this.network = new Network({
       scheduler,
@@ -283,12 +289,14 @@ export class World {
       redlockClientCount * nodeCount * inFlightMax +
       batchClientCount * batchCountMax +
       asyncClientCount * asyncRequestCountMax +
+      this.profile.queueClientCount * queueRequestCountMax +
       (this.applications?.requestCountMax ?? 0);
     for (const nodeId of this.#touched) {
       const node = this.#node(nodeId);
       const partitions = node.process?.partitions;
       if (partitions === undefined || node.process?.alive !== true) continue;
       for (const partition of partitions) {
+        this.finals.observe(nodeId, partition);
         this.groups[partition.id]?.observe(nodeId, partition);
         const waiting = node.process.router?.partitions.get(partition.id).queue.all ?? [];
         const { nowMs } = partition.keyspace;
@@ -356,13 +364,17 @@ export class World {
             for (const { owner } of holdersOf(each.lease)) this.asyncWaits.granted(owner);
             const { token, key, value: owner } = each.lease;
             if (each.minted) this.ephemeral.granted(partition, { token, key, owner });
-          } else if (each.kind === 'publish') messages.committed(each);
+          } else if (each.kind === 'publish' && !isWakeChannel(each.channel)) {
+            messages.committed(each);
+          }
         }
         this.#trace?.committed(partition, entry, effects);
         this.#checkDoctor(partition, entry, effects);
         const group = this.groups[partition];
         const appendedAtMicros = group?.appendedAtMicros(entry) ?? 0;
         if (group) this.late.committed(effects, { ...entry, appendedAtMicros }, group.counts);
+        this.places.committed(effects);
+        this.finals.committed({ ...entry, partition, appendedAtMicros }, effects);
         this.tokens.committed({ partition, term: entry.term }, effects);
       };
       return new GroupChecker({
@@ -403,6 +415,8 @@ export class World {
       logins: this.logins,
       nodes: () => this.roster.active,
       asyncWaits: this.asyncWaits,
+      places: this.places,
+      finals: this.finals,
       strikeNow: () => this.nemesis.strikeNow(),
       delay: (nodeId, pauseMs) => this.nemesis.delay(nodeId, pauseMs),
       overload: (nodeId, ms) => {
@@ -498,7 +512,8 @@ export class World {
     this.#trace?.tell(describe(), true);
     this.late.written(sent, reply);
     this.asyncWaits.written(args, reply);
-    if (this.applications?.isRefusal(args, reply)) return;
+    this.finals.written(args, reply);
+    if (this.applications?.isRefusal(args, reply) || this.finals.isRefusal(args, reply)) return;
     if (reply.kind === 'error' && isDenial(reply) && this.logins.has(id)) {
       return this.logins.denied(reply);
     }
@@ -637,6 +652,7 @@ export class World {
       },
       snapshotInstalled: (nodeId, partition, index) => {
         this.installCount += 1;
+        this.finals.skipped(nodeId, { id: partition, index }, false);
         this.#trace?.tell(`node ${nodeId} installs partition ${partition} at ${index}`);
         group(partition)?.snapshotInstalled(nodeId, index);
       },
@@ -648,10 +664,14 @@ export class World {
       crashReported: () => {
         this.crashReportCount += 1;
       },
-      recovered: (nodeId, partition, log) => group(partition)?.started(nodeId, log),
+      recovered: (nodeId, partition, log) => {
+        this.finals.skipped(nodeId, { id: partition, index: log.baseIndex }, true);
+        group(partition)?.started(nodeId, log);
+      },
       powerLost: () => {
         this.#trust.powerLost();
         this.pipelines.powerLost();
+        this.finals.powerLost();
       },
       forgot: (nodeId) => {
         for (const checker of this.groups) checker.forget(nodeId);
@@ -668,6 +688,7 @@ export class World {
       ending: (nodeId) => {
         this.#observeTokens();
         for (const partition of this.#node(nodeId).process?.partitions ?? []) {
+          this.finals.observe(nodeId, partition);
           group(partition.id)?.observe(nodeId, partition);
         }
       },
