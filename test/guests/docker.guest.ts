@@ -89,7 +89,8 @@ test('without a volume, the image refuses to create data, and `dev` works', asyn
   const refusal = await inClone('docker run --rm --no-healthcheck fencepost 2>&1 || echo code $?');
   expect(refusal).toMatch(/docker run -v fencepost:\/data.*"dev".*code 64/s);
   await paste('fencepost dev');
-  await expect.poll(() => inClone('redis-cli KLOCK report me 60000')).toMatch(/^\d{13,}$/m);
+  const lock = () => inClone('redis-cli -p 7379 KLOCK report me 60000');
+  await expect.poll(lock).toMatch(/^\d{13,}$/m);
   await inClone('docker rm --force $(docker ps --quiet)');
 });
 
