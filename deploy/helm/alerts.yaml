@@ -170,6 +170,15 @@ groups:
           summary: a client has waited for a lock for more than 10 minutes
           description: A client has been waiting for a lock for more than ten minutes.
           runbook: Run `fencepost locks --sort blocked` to see the lock and its holder. If the holder is hung, stop it, then release the lock as described in docs/operate/stuck-lock.md.
+      - alert: FencepostWaitsTimeOut
+        expr: sum by (job) (rate(fencepost_lock_wait_timeouts_total{job="fencepost"}[5m])) > 0
+        for: 15m
+        labels:
+          severity: ticket
+        annotations:
+          summary: waits for locks keep timing out
+          description: Clients have kept waiting in vain for a quarter of an hour. A holder may hang, or the lock may have more work than it can serve.
+          runbook: Run `fencepost locks --sort blocked` to see the lock and its holder. If the holder is hung, stop it, then release the lock as described in docs/operate/stuck-lock.md.
       - alert: FencepostLocksExpire
         expr: sum by (job) (rate(fencepost_lock_releases_total{job="fencepost",reason="expired"}[15m])) > 0.2 * sum by (job) (rate(fencepost_lock_releases_total{job="fencepost"}[15m]))
         for: 15m

@@ -75,6 +75,16 @@ tests:
         eval_time: 90s
         exp_samples: [{ labels: '{}', value: 1 }]
 
+  - name: waits that keep timing out fire, but a burst doesn't
+    interval: 1m
+    input_series:
+      - { series: 'fencepost_lock_wait_timeouts_total{job="steady"}', values: 0+1x20 }
+      - { series: 'fencepost_lock_wait_timeouts_total{job="burst"}', values: 0 500x20 }
+    promql_expr_test:
+      - expr: count by (job) (ALERTS{alertname="FencepostWaitsTimeOut", alertstate="firing"})
+        eval_time: 17m
+        exp_samples: [{ labels: '{job="steady"}', value: 1 }]
+
   - name: a stuck lock doesn't page, and its alert ends with it
     interval: 1m
     input_series:

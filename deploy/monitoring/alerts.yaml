@@ -279,6 +279,21 @@ groups:
             Run `fencepost locks --sort blocked` to see the lock and its holder. If the holder is
             hung, stop it, then release the lock as described in docs/operate/stuck-lock.md.
 
+      - alert: FencepostWaitsTimeOut
+        # The window is much shorter than `for`, so a single burst doesn't fire.
+        expr: sum by (job) (rate(fencepost_lock_wait_timeouts_total[5m])) > 0
+        for: 15m
+        labels:
+          severity: ticket
+        annotations:
+          summary: 'waits for locks keep timing out'
+          description: >-
+            Clients have kept waiting in vain for a quarter of an hour. A holder may hang, or the
+            lock may have more work than it can serve.
+          runbook: >-
+            Run `fencepost locks --sort blocked` to see the lock and its holder. If the holder is
+            hung, stop it, then release the lock as described in docs/operate/stuck-lock.md.
+
       - alert: FencepostLocksExpire
         expr: >-
           sum by (job) (rate(fencepost_lock_releases_total{reason="expired"}[15m]))

@@ -29,6 +29,7 @@ interface Endings {
 }
 
 const releasedCountMin = 3;
+const manyCount = 10;
 const recentIdCount = 2 ** 9;
 const sampleCount = 32;
 const slowKeyCount = 16;
@@ -63,14 +64,24 @@ export class HoldTimes {
     // A holder may have died before it could set the usual expiry.
     const endings = own ?? [...byLength.values()].find(areReleases);
     if (endings === undefined || !areReleases(endings)) return undefined;
-    const ownMs = endings.slowMs?.find(hashKey(lease.key, 0)) ?? 0;
-    const longest = endings.heldMs.toSorted((one, other) => other - one);
     return {
-      // With enough samples, one outlier doesn't count.
-      ms: Math.max(longest[longest.length < 10 ? 0 : 1] ?? 0, ownMs),
+      ms: Math.max(usualMsOf(endings), slowMsOf(endings, lease)),
       isByHolder: 2 * endings.byHolderCount > endings.releasedCount,
       isOfOtherLength: own === undefined,
     };
+  }
+
+  /**
+   * Like `find`, for a lease that is being extended. Its final length is unknown, so it is compared
+   * with leases of every length. Returns undefined until many of them were released, because the
+   * first terms of an election may be short too.
+   */
+  findLongestMs(lease: Lease): number | undefined {
+    const all = [...(this.#endings.find(this.patternHashOf(lease))?.values() ?? [])];
+    const released = all.filter(areReleases);
+    const count = released.reduce((sum, { releasedCount }) => sum + releasedCount, 0);
+    if (count < manyCount) return undefined;
+    return Math.max(...released.map(usualMsOf), ...all.map((each) => slowMsOf(each, lease)));
   }
 
   granted(lease: Lease): void {
@@ -131,6 +142,15 @@ export class HoldTimes {
     this.#endings.set(id, byLength.set(length, endings), byLength.size);
     return endings;
   }
+}
+
+/** With many samples, one outlier doesn't count. */
+function usualMsOf({ heldMs }: Endings): number {
+  return heldMs.toSorted((one, other) => other - one)[heldMs.length < manyCount ? 0 : 1] ?? 0;
+}
+
+function slowMsOf({ slowMs }: Endings, { key }: Lease): number {
+  return slowMs?.find(hashKey(key, 0)) ?? 0;
 }
 
 function addRelease(endings: Endings, { key }: Lease, heldMs: number): void {

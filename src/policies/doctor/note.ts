@@ -36,6 +36,8 @@ export interface StuckFacts {
   readonly usualMs: number;
   /** Log time. */
   readonly overdueAtMs: number;
+  /** Whether the lease has been extended while others wanted it. */
+  readonly isExtended?: boolean;
   /** The Unix time at which the holder's connection closed. */
   readonly closedAtMs?: number;
 }
@@ -189,6 +191,7 @@ const hasNoteShape = shape({
       readCount: number,
       usualMs: number,
       overdueAtMs: number,
+      isExtended: optional(flag),
       closedAtMs: optional(number),
     }),
   ),

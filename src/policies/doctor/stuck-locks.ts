@@ -1,4 +1,5 @@
 import type { ByteString } from '../../base/byte-string.ts';
+import { isCandidate } from '../../base/candidate.ts';
 import { limits } from '../../base/limits.ts';
 import { forceCommand } from '../../base/pasted-commands.ts';
 import { grantedAtMs, isAcquired, isForSession } from '../../keyspace/grant.ts';
@@ -6,7 +7,7 @@ import { findHold, outerHoldersOf } from '../../keyspace/holders.ts';
 import { kindOf } from '../../keyspace/key-kind.ts';
 import type { Keyspace } from '../../keyspace/keyspace.ts';
 import { type Lease, leaseOfHold, NEVER } from '../../keyspace/lease.ts';
-import type { LeaseChange } from '../../keyspace/lock-watcher.ts';
+import { endsEarlier, type LeaseChange } from '../../keyspace/lock-watcher.ts';
 import { idOf } from './activity.ts';
 import { clientOf, findAcquirer, type Sender } from './client.ts';
 import { type ConnectionReport, findClosedAtMs, type Sighting } from './connection-report.ts';
@@ -20,24 +21,26 @@ import { isExclusive, isKept, looksLikeData } from './owners.ts';
 import { stuckStory } from './wording.ts';
 
 /*
- * A lock is stuck if other clients want it, and it has been neither released nor extended for much
- * longer than locks like it are usually held. The life cycle of its entry:
+ * A lock is stuck if other clients want it, and it has been held for much longer than locks like it
+ * usually are. Its holder has died, or hangs while its client keeps extending the lease. The life
+ * cycle of its entry:
  *
  *   wanted     The leader has refused the lock to a client.
  *   overdue    A note has told all replicas. Every node reports on the holder's address.
  *   reported   At least two rounds later, a second note has made it a finding.
  *
- * Any change of the lease ends the entry, and with it the finding.
+ * Any change of the lease but an extension ends the entry, and with it the finding. An extension
+ * ends the finding unless the whole lease has lasted too long.
  */
 
 interface Entry {
-  readonly lease: Lease;
+  lease: Lease;
   readonly holder: Sender;
   readonly isShared: boolean;
   /** The lease hasn't changed since this log time. */
-  readonly sinceMs: number;
+  sinceMs: number;
   /** The log time before which it isn't overdue, whatever its usual time. */
-  readonly dueMs: number;
+  dueMs: number;
   state: 'wanted' | 'overdue' | 'reported';
   facts: { -readonly [Name in keyof StuckFacts]: StuckFacts[Name] };
   /** The Unix time of the finding. */
@@ -88,7 +91,7 @@ export class StuckLocks {
     const groups = [...this.#entries.values()]
       .filter(
         (entry) =>
-          this.#isReported(entry) && isCurrent(entry, keyspace) && mayRead(entry.lease.key),
+          this.#update(entry, keyspace) && this.#isReported(entry) && mayRead(entry.lease.key),
       )
       .map((entry) => this.#groupOf(entry, keyspace.nowMs));
     return mergeGroups(groups);
@@ -97,7 +100,7 @@ export class StuckLocks {
   /** Returns the finding about one lock, if it is stuck. */
   about(lock: Pick<Lease, 'db' | 'key'>, keyspace: Keyspace): readonly Group[] {
     const entry = this.#entries.get(idOf(lock));
-    const isStuck = entry !== undefined && this.#isReported(entry) && isCurrent(entry, keyspace);
+    const isStuck = entry !== undefined && this.#update(entry, keyspace) && this.#isReported(entry);
     return isStuck ? [this.#groupOf(entry, keyspace.nowMs)] : [];
   }
 
@@ -105,9 +108,9 @@ export class StuckLocks {
   noteWanted(stored: Lease, count: 'refusalCount' | 'readCount', nowMs: number): void {
     if (count === 'readCount' && (stored.type !== 'string' || looksLikeData(stored.value))) return;
     let entry = this.#entries.get(idOf(stored));
-    if (entry === undefined || !contains(stored, entry.lease)) {
+    if (entry === undefined || findSame(stored, entry.lease) === undefined) {
       const lease = oldestHoldOf(stored);
-      if (!isLock(lease) || this.times.find(lease) === undefined || isKept(lease)) return;
+      if (!isLock(lease) || !this.#hasUsualTime(lease) || isKept(lease)) return;
       entry = this.#add(stored, nowMs);
     }
     if (entry !== undefined) entry.facts[count] += 1;
@@ -115,10 +118,10 @@ export class StuckLocks {
 
   /** @param isMinority whether its holder has too few copies, as after a failed attempt */
   leaseChanged(change: LeaseChange, isMinority: boolean): void {
-    const { lease, cause } = change;
+    const { lease, next, cause } = change;
     const known = this.#entries.size === 0 ? undefined : this.#entries.get(idOf(lease));
     const entry = known && isSameLease(known.lease, lease) ? known : undefined;
-    if (entry !== undefined) this.#remove(entry);
+    if (entry !== undefined && !(next && isSameLease(next, lease))) this.#remove(entry);
     const isFreed = entry?.facts.closedAtMs !== undefined && cause !== undefined;
     this.times.changed(change, isMinority || isFreed || cause?.kind === 'force');
   }
@@ -132,10 +135,7 @@ export class StuckLocks {
     const addresses = new Set<string>();
     let noteBytes = 0;
     for (const entry of this.#entries.values()) {
-      if (!isCurrent(entry, keyspace)) {
-        this.#remove(entry);
-        continue;
-      }
+      if (!this.#update(entry, keyspace)) continue;
       const { state, lease, holder, facts } = entry;
       if (state === 'overdue' && facts.closedAtMs === undefined) {
         addresses.add(holder.address);
@@ -179,6 +179,44 @@ export class StuckLocks {
     }
   }
 
+  /** Follows a change of the expiry. If the lease has ended, removes it and returns false. */
+  #update(entry: Entry, keyspace: Keyspace): boolean {
+    const before = entry.lease;
+    const stored = keyspace.findStored(before.db, before.key);
+    const lease = stored && findSame(stored, before);
+    if (stored !== undefined && lease?.expiresAtMs === before.expiresAtMs) return true;
+    if (stored === undefined || lease === undefined || endsEarlier(lease, before)) {
+      this.#remove(entry);
+      return false;
+    }
+    Object.assign(entry, { lease }, this.#timesOf(stored, lease, keyspace.nowMs));
+    // SETNX leaves the first expiry to a later command.
+    entry.facts.isExtended = before.expiresAtMs !== NEVER;
+    if (this.#findHungMs(entry, keyspace.nowMs) === undefined) entry.state = 'wanted';
+    return true;
+  }
+
+  #hasUsualTime(lease: Lease): boolean {
+    return (this.times.find(lease) ?? this.times.findLongestMs(lease)) !== undefined;
+  }
+
+  /** Returns the usual time if the lease is being extended far beyond it. A leader's may be. */
+  #findHungMs({ lease, facts }: Entry, nowMs: number): number | undefined {
+    const heldMs = nowMs - grantedAtMs(lease);
+    if (!facts.isExtended || facts.refusalCount === 0 || heldMs < limits.stuckMsMin) return;
+    const usualMs = isCandidate(lease.value) ? undefined : this.times.findLongestMs(lease);
+    return usualMs !== undefined && heldMs >= usualFactor * usualMs ? usualMs : undefined;
+  }
+
+  /** Returns the usual time if the lease hasn't changed for much longer. */
+  #findIdleMs({ lease, sinceMs, dueMs, facts }: Entry, nowMs: number): number | undefined {
+    // The node of a session's lock extends it, and releases it if the connection closes.
+    const usual = nowMs < dueMs || isForSession(lease) ? undefined : this.times.find(lease);
+    if (usual === undefined || nowMs - sinceMs < usualFactor * usual.ms) return undefined;
+    const wantedCount = facts.refusalCount + (usual.isByHolder ? facts.readCount : 0);
+    return wantedCount < (usual.isOfOtherLength ? insistentCount : 1) ? undefined : usual.ms;
+  }
+
   #isReported(entry: Entry): boolean {
     return entry.state === 'reported' && this.#blocksLock(entry);
   }
@@ -207,26 +245,24 @@ export class StuckLocks {
 
   /** Returns whether the entry has reached its next state. */
   #advance(entry: Entry, nowMs: number): boolean {
-    const { state, lease, sinceMs, facts } = entry;
+    const { state, lease, facts } = entry;
     if (state === 'reported') return false;
     if (state === 'overdue') {
       // The nodes need a round of their own to report.
       if (nowMs - facts.overdueAtMs < 2 * limits.stuckRoundMs) return false;
       const endsSoon = lease.expiresAtMs !== NEVER && lease.expiresAtMs - nowMs < patienceMs;
-      if (endsSoon && nowMs - entry.openAtMs < 3 * limits.stuckRoundMs) return false;
+      const mayExtend = endsSoon && nowMs - entry.openAtMs < 3 * limits.stuckRoundMs;
+      if (mayExtend && this.#findHungMs(entry, nowMs) === undefined) return false;
       if (!this.#blocksLock(entry)) return false;
       entry.state = 'reported';
       entry.reportedAtMs = this.#doctor.wallMs;
       return true;
     }
-    if (nowMs < entry.dueMs) return false;
-    const usual = this.times.find(lease);
-    if (usual === undefined) this.#remove(entry);
-    if (usual === undefined || nowMs - sinceMs < usualFactor * usual.ms) return false;
-    const wantedCount = facts.refusalCount + (usual.isByHolder ? facts.readCount : 0);
-    if (wantedCount < (usual.isOfOtherLength ? insistentCount : 1)) return false;
+    if (nowMs >= entry.dueMs && !this.#hasUsualTime(lease)) this.#remove(entry);
+    const usualMs = this.#findHungMs(entry, nowMs) ?? this.#findIdleMs(entry, nowMs);
+    if (usualMs === undefined) return false;
     entry.state = 'overdue';
-    facts.usualMs = Math.round(usual.ms);
+    facts.usualMs = Math.round(usualMs);
     facts.overdueAtMs = Math.round(nowMs);
     return true;
   }
@@ -239,18 +275,11 @@ export class StuckLocks {
     const holder = findAcquirer(lease);
     const ofPattern = this.#weights.get(patternIdOf(lease.key)) ?? 0;
     if (holder === undefined || this.#weight + ofPattern >= this.#weightMax) return undefined;
-    // The leader doesn't see every extension of a member or of one of several holders.
-    const isPlain = stored.type === 'string' || stored.type === 'hash';
-    const ttlMs = isPlain ? this.#doctor.findTtlMs(lease, nowMs) : undefined;
-    const sinceMs = ttlMs === undefined ? nowMs : lease.expiresAtMs - ttlMs;
-    // A holder that extends its lease may do so rarely, but not much later than before.
-    const gapMs = Math.min(2 * (sinceMs - grantedAtMs(lease)), 0.8 * (ttlMs ?? 0));
     const entry: Entry = {
       lease,
       holder,
       isShared: stored !== lease,
-      sinceMs,
-      dueMs: sinceMs + Math.max(limits.stuckMsMin, gapMs),
+      ...this.#timesOf(stored, lease, nowMs),
       state: 'wanted',
       facts: { token: lease.token, refusalCount: 0, readCount: 0, usualMs: 0, overdueAtMs: 0 },
       reportedAtMs: 0,
@@ -260,6 +289,16 @@ export class StuckLocks {
     this.#entries.set(idOf(lease), entry);
     this.#weigh(lease, 1);
     return entry;
+  }
+
+  #timesOf(stored: Lease, lease: Lease, nowMs: number): Pick<Entry, 'sinceMs' | 'dueMs'> {
+    // The leader doesn't see every extension of a member or of one of several holders.
+    const isPlain = stored.type === 'string' || stored.type === 'hash';
+    const ttlMs = isPlain ? this.#doctor.findTtlMs(lease, nowMs) : undefined;
+    const sinceMs = ttlMs === undefined ? nowMs : lease.expiresAtMs - ttlMs;
+    // A holder that extends its lease may do so rarely, but not much later than before.
+    const gapMs = Math.min(2 * (sinceMs - grantedAtMs(lease)), 0.8 * (ttlMs ?? 0));
+    return { sinceMs, dueMs: sinceMs + Math.max(limits.stuckMsMin, gapMs) };
   }
 
   #remove({ lease }: Entry): void {
@@ -294,9 +333,8 @@ export class StuckLocks {
   }
 }
 
-/** The node of a session's lock extends it, and releases it if the connection closes. */
 function isLock(lease: Lease): boolean {
-  if (kindOf(lease) !== 'lock' || isForSession(lease)) return false;
+  if (kindOf(lease) !== 'lock') return false;
   // Of a collection with several owners, only the first client is known, and KFORCE frees all.
   return isExclusive(lease) && (isAcquired(lease) || lease.type === 'zset');
 }
@@ -310,17 +348,13 @@ function oldestHoldOf(lease: Lease): Lease {
   return leaseOfHold(lease, hold.owner, hold);
 }
 
-function isCurrent({ lease }: Entry, keyspace: Keyspace): boolean {
-  const stored = keyspace.findStored(lease.db, lease.key);
-  return stored !== undefined && contains(stored, lease);
-}
-
-function contains(stored: Lease, lease: Lease): boolean {
+/** Returns the lease as it is stored now, perhaps with another expiry. */
+function findSame(stored: Lease, lease: Lease): Lease | undefined {
   const hold = stored.type === 'holders' ? findHold(stored, lease.value) : undefined;
-  return isSameLease(hold === undefined ? stored : leaseOfHold(stored, lease.value, hold), lease);
+  const current = hold === undefined ? stored : leaseOfHold(stored, lease.value, hold);
+  return isSameLease(current, lease) ? current : undefined;
 }
 
 function isSameLease(one: Lease, other: Lease): boolean {
-  const isSameHold = one.token === other.token && one.grant === other.grant;
-  return isSameHold && one.expiresAtMs === other.expiresAtMs && one.value === other.value;
+  return one.token === other.token && one.grant === other.grant && one.value === other.value;
 }

@@ -91,16 +91,18 @@ export function messageOf(key: ByteString, sentences: Story): ByteString {
 export function stuckStory(
   client: Sender,
   heldMs: number,
-  { closedAtMs, refusalCount, readCount, usualMs }: StuckFacts,
+  { closedAtMs, refusalCount, readCount, usualMs, isExtended }: StuckFacts,
 ): Story {
   const holder = partyOf(client, []);
   const count = refusalCount || readCount;
   const wanted = refusalCount > 0 ? 'been refused' : 'checked the lock';
-  return [
-    `${holder.full} has held the lock for ${durationOf(heldMs)}.`,
+  const connection =
     closedAtMs === undefined
       ? 'It may still be connected.'
-      : `Its connection closed at ${timeOf(closedAtMs)}.`,
+      : `Its connection closed at ${timeOf(closedAtMs)}.`;
+  return [
+    `${holder.full} has held the lock for ${durationOf(heldMs)}.`,
+    isExtended ? 'The lease has been extended, so the job may hang.' : connection,
     `Other clients have ${wanted} ${count === 1 ? 'once' : `${count} times`}.`,
     `Locks like this one are usually released within ${durationOf(Math.max(usualMs, 1))}.`,
     `Free the lock only if the work of ${holder.short} has stopped.`,

@@ -281,6 +281,82 @@ test('KFORCE frees no reader by its shared token', () => {
   expect(cron.say('KFORCE k TOKEN x')).toMatch('not an integer');
 });
 
+describe('a lease that is being extended', () => {
+  const redisson = `if redis.call('exists',KEYS[1])==1 then return redis.call('pttl',KEYS[1]) end
+    redis.call('hincrby',KEYS[1],ARGV[1],1) redis.call('pexpire',KEYS[1],30000)`;
+  type Step = (client: Patient, owner: string) => unknown;
+  const say =
+    (line: string): Step =>
+    (client, owner) =>
+      client.client.say(line.replace('#', owner));
+  const ours = {
+    acquire: say('KLOCK job:1 # 30000'),
+    extend: say('KEXTEND job:1 # 30000'),
+    release: say('KUNLOCK job:1 #'),
+    want: say('KLOCK job:1 # 30000 WAIT 5000'),
+  };
+  const take: Step = (client, owner) => client.eval(redisson, `job:1 ${owner}`);
+  const styles = {
+    WAIT: ours,
+    QUEUE: { ...ours, want: say('KLOCK job:1 # 30000 QUEUE 0') },
+    SHARED: { ...ours, acquire: say('KLOCK job:1 # 30000 SHARED') },
+    SESSION: { ...ours, acquire: say('KLOCK job:1 # 30000 SESSION'), extend: say('PING') },
+    "Redisson's hash": {
+      acquire: take,
+      extend: say('PEXPIRE job:1 30000'),
+      release: say('DEL job:1'),
+      want: take,
+    },
+  };
+
+  /** Returns the number of findings after each ten seconds of a job. */
+  function runJob(clinic: Clinic, stepCount: number, style = ours, owner = RANDOM_A) {
+    style.acquire(clinic.billing, owner);
+    return Array.from({ length: stepCount }, () => {
+      style.want(clinic.wait(100).mailer, RANDOM_B);
+      style.extend(clinic.wait(9_900).billing, owner);
+      return stuckIn(clinic.wait(100)).length;
+    }).join('');
+  }
+
+  function afterJobs(stepCounts: readonly number[], style = ours, nodeCount = 1): Clinic {
+    const clinic = new Clinic({ nodeCount });
+    for (const stepCount of stepCounts) {
+      runJob(clinic, stepCount, { ...style, want: () => undefined });
+      style.release(clinic.wait(50).billing, RANDOM_A);
+    }
+    return clinic.wait(100);
+  }
+
+  const quick = Array(10).fill(0);
+
+  test.each(Object.entries(styles))('is one finding from a minute to its end: %s', (_, style) => {
+    const clinic = afterJobs(quick, style);
+    expect(runJob(clinic, 30, style)).toBe('0'.repeat(6) + '1'.repeat(24));
+    expect(clinic.messages).toEqual([expect.stringContaining('extended, so the job may hang')]);
+    expect(clinic.cluster.nodes.flatMap(({ log }) => log.doctorEvents)).toHaveLength(1);
+    style.release(clinic.billing, RANDOM_A);
+    expect(stuckIn(clinic.wait(100))).toEqual([]);
+  });
+
+  test('stays a finding in a failover', () => {
+    const clinic = afterJobs(quick, ours, 3);
+    expect(runJob(clinic, 8)).toMatch(/1$/);
+    clinic.cluster.lead(2);
+    expect(runJob(clinic, 3)).toBe('111');
+  });
+
+  test('is no finding for a leader, or while nobody else wants the lock', () => {
+    const leader = `host:1:election-candidate:${RANDOM_A}`;
+    expect(runJob(afterJobs(quick), 20, ours, leader)).not.toContain('1');
+    expect(runJob(afterJobs(quick), 20, { ...ours, want: () => 0 })).not.toContain('1');
+  });
+
+  test('is a finding only far beyond the time of a job that is sometimes long', () => {
+    expect(runJob(afterJobs([...quick, 9, ...quick]), 40)).toMatch(/^0{36}1+$/);
+  });
+});
+
 describe('no lock is stuck in', () => {
   /** Each program makes one step in ten seconds. */
   const programs: Record<string, (clinic: Clinic, step: number) => void> = {
