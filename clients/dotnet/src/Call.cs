@@ -135,10 +135,12 @@ internal sealed class Call(Locks locks, string[] names, string owner, LockOption
             var woken = locks.WakeUps.Expect(owner);
             object[] queue = Clock.NowMs < endMs ? ["QUEUE", ticket, .. locks.WakeUps.Arguments] : []; // 2, 3
             var (command, args) = Compose("LOCK", [_ttlMs, .. mode, .. queue]);
+            // If the process was paused beyond the end of its wait, the last try still gets its full time.
+            var untilMs = (isUnreachable ? Math.Min(Clock.NowMs, endMs) : Clock.NowMs) + Sender.PatienceMs;
             Answer answer;
             try
             {
-                answer = await locks.Sender.SendInTurnAsync(command, args, Math.Min(Clock.NowMs, endMs) + Sender.PatienceMs, stop).ConfigureAwait(false);
+                answer = await locks.Sender.SendInTurnAsync(command, args, untilMs, stop).ConfigureAwait(false);
             }
             catch (LockOutageException outage) when (Clock.NowMs < endMs + Sender.PatienceMs)
             {

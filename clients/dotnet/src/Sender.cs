@@ -11,7 +11,7 @@ internal readonly record struct Answer(RedisResult Reply, double SentMs);
 
 /// <summary>
 /// Sends copies of a command until a leader has answered one (rule 10 of the contract of a lock client).
-/// With Sentinel or a list of nodes, the library stays with a frozen node for seven seconds or more, so copies also go to its other nodes.
+/// The library can stay with a frozen node for over 20 seconds, so copies also go to its other nodes, each of which forwards to the leader.
 /// </summary>
 [SuppressMessage("Design", "CA1001", Justification = "The semaphore has no wait handle.")]
 internal sealed partial class Sender(IDatabase database)
@@ -109,8 +109,7 @@ internal sealed partial class Sender(IDatabase database)
     private IServer? ChooseNode(int round, List<Copy> silent)
     {
         if (_keyPrefix is null) return null;
-        // In cluster mode, the library leaves a frozen node within a second or two.
-        var nodes = Array.FindAll(database.Multiplexer.GetServers(), node => node.ServerType == ServerType.Standalone);
+        var nodes = database.Multiplexer.GetServers();
         if (nodes.Length < 2) return null;
         IServer?[] routes = [null, .. nodes.Where(node => node.IsConnected).OrderBy(node => node != _lastDetour)];
         var start = round % routes.Length;
