@@ -4,7 +4,7 @@ namespace Fencepost;
 public abstract class LockException : Exception
 {
     private protected LockException(string message, Exception? cause)
-        : base(cause is null ? message : $"{message}: {cause.Message}", cause) { }
+        : base(cause is null ? message : $"{message}: {cause.GetBaseException().Message}", cause) { }
 }
 
 /// <summary>A leader has replied that the lock was still taken at the end of the wait.</summary>

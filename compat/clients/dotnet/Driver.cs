@@ -9,7 +9,8 @@ using StackExchange.Redis.KeyspaceIsolation;
 
 var json = JsonSerializerOptions.Web;
 var settings = JsonSerializer.Deserialize<Settings>(args[0], json)!;
-var connection = await ConnectionMultiplexer.ConnectAsync(Configure(settings));
+// After an await, the loop below would block a thread of the pool.
+var connection = ConnectionMultiplexer.Connect(Configure(settings));
 var database = connection.GetDatabase(settings.Db ?? -1);
 if (settings.KeyPrefix is not null) database = database.WithKeyPrefix(settings.KeyPrefix);
 var ownTimerCount = Timer.ActiveCount;
@@ -47,6 +48,7 @@ static ConfigurationOptions Configure(Settings settings)
         User = settings.User,
         Password = settings.Password,
         ServiceName = settings.Mode == "sentinel" ? "mymaster" : null,
+        // By default, Connect itself would throw for wrong settings, and the package would never meet them.
         AbortOnConnectFail = false,
         Ssl = settings.Ca is not null,
     };
