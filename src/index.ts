@@ -16,4 +16,5 @@ export type { Lock } from './client/lock.ts';
 export type { HolderInfo, LockInfo } from './client/lock-info.ts';
 export type { IoredisConnection } from './client/options/ioredis-options.ts';
 export type { NodeOptions } from './client/options/settings.ts';
+export { type Outcome, outcomeOf } from './client/outcomes.ts';
 export type { Handover, TakeOverOptions } from './client/terms.ts';

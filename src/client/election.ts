@@ -1,7 +1,7 @@
 import { messageOf } from '../base/errors.ts';
 import type { AcquireOptions, FencepostClient } from './client.ts';
 import { LockLostError, quoted, ReplyError } from './errors.ts';
-import type { Lock } from './lock.ts';
+import type { HeldLock, Lock } from './lock.ts';
 import type { LockInfo } from './lock-info.ts';
 import {
   readFunction,
@@ -10,8 +10,9 @@ import {
   readSignal,
   readText,
 } from './options/option-values.ts';
+import { runAsHolder } from './reentrancy.ts';
 import { isTemporary } from './routing/failures.ts';
-import { onAbort, pause, randomPauseMs, stayAlive } from './timers.ts';
+import { limitAfterAbort, onAbort, pause, randomPauseMs, stayAlive } from './timers.ts';
 
 export interface ObserveOptions {
   /**
@@ -39,6 +40,8 @@ export interface ElectionOptions extends ObserveOptions {
   readonly ttlMs?: number;
   /** Observers get it as `value` while this client leads, for example to learn its address. */
   readonly value?: string;
+  /** Becomes a part of the owner, so that operators see it. */
+  readonly label?: string;
 }
 
 const ttlMsDefault = 10_000;
@@ -52,12 +55,13 @@ const electionReaders = {
   signal: readSignal,
   ttlMs: readPositive,
   value: readText,
+  label: readText,
 };
 
 export interface Candidate extends Pick<FencepostClient, 'isClosed'> {
   /** Aborts when the client is closed. */
   readonly closed: AbortSignal;
-  acquire(name: string, options: AcquireOptions, value: string | undefined): Promise<Lock>;
+  acquire(name: string, options: AcquireOptions, value: string | undefined): Promise<HeldLock>;
   /** Fails in an outage, even if the client has no timeout. */
   get(name: string, options: { readonly isBackground: boolean }): Promise<LockInfo | null>;
 }
@@ -73,17 +77,17 @@ export async function elect(
   options: ElectionOptions,
 ): Promise<void> {
   const given = readOptions(options, electionReaders, 'elect');
-  const { onLost, onError, signal, value, ttlMs = ttlMsDefault } = given;
+  const { onLost, onError, signal, value, label, ttlMs = ttlMsDefault } = given;
   const onElected = readFunction(options?.onElected, 'onElected');
   while (!signal?.aborted) {
     const waiting = new AbortController();
     const stopListening = onAbort(signal, () => waiting.abort(signal?.reason));
     const outages = new Outages(`the standby of ${quoted(name)}`, onError);
     checkServer(client, name, outages, waiting.signal).catch((failure) => waiting.abort(failure));
-    let lock: Lock;
+    let lock: HeldLock;
     try {
       const terms = { ttlMs, waitMs: Number.POSITIVE_INFINITY, signal: waiting.signal };
-      lock = await client.acquire(name, terms, value);
+      lock = await client.acquire(name, label === undefined ? terms : { ...terms, label }, value);
     } catch (failure) {
       if (signal?.aborted || client.isClosed) return;
       throw failure;
@@ -108,11 +112,12 @@ export async function* observe(
   const isOver = (): boolean => signal?.aborted === true || client.isClosed;
   let last: LockInfo | null | undefined;
   while (!isOver()) {
-    const leader = await client.get(name, { isBackground: false }).catch(async (failure) => {
+    const lookup = client.get(name, { isBackground: false }).catch(async (failure) => {
       if (!isTemporary(failure)) throw failure;
       if (!isOver()) await outages.report(failure);
       return undefined;
     });
+    const leader = await limitAfterAbort(lookup, signal, 0);
     if (isOver()) return;
     if (leader !== undefined) {
       outages.end();
@@ -183,7 +188,7 @@ type Term = Pick<ElectionOptions, 'onElected'> & {
 /** Leads until it has to stop and the callbacks have returned, and only then releases the lock. */
 async function serveTerm(
   client: Candidate,
-  lock: Lock,
+  lock: HeldLock,
   { onElected, onLost, signal }: Term,
 ): Promise<void> {
   const ended = lock.beginTerm();
@@ -192,7 +197,7 @@ async function serveTerm(
   if (signal?.aborted) resign();
   const lead = async () => {
     try {
-      await onElected(lock);
+      await runAsHolder(lock, onElected);
     } catch (failure) {
       // A callback that passes on `lock.signal` usually throws when that aborts. But one that has
       // released in a `finally` block has aborted the signal because of its error.

@@ -22,6 +22,13 @@ export class ClusterDownError extends ReplyError {
   override readonly name = 'ClusterDownError';
 }
 
+/** The client was closed before or during the call. */
+export class ClosedError extends Error {
+  constructor() {
+    super('the client closed the connection');
+  }
+}
+
 /** Converts an error reply from the class of ioredis. Returns other failures unchanged. */
 export function failureOf(failure: unknown): unknown {
   const isReply = failure instanceof Error && failure.name === 'ReplyError';
@@ -52,23 +59,40 @@ export function quoted(text: string): string {
   return shown === text ? `'${text}'` : shown;
 }
 
+/** Who in this process holds a lock for which a call has waited in vain. */
+export type OwnHolder = 'caller' | 'client';
+
+const ownHolderTexts: Readonly<Record<OwnHolder, string>> = {
+  caller: '; its own caller holds it, and a lock is reentrant only with the option reentrant',
+  client: '; this client holds it, perhaps for the caller itself',
+};
+
 /** Other owners held the lock until the end of `waitMs`. */
 export class LockTimeoutError extends Error {
   override readonly name = 'LockTimeoutError';
   readonly lockName: string;
   /** Who holds the lock; null if it was released at the last moment, or if no node says. */
   readonly holder: LockInfo | null;
+  /** Whether the call comes from a callback of `using` or `elect` that holds the lock. */
+  readonly isHeldByCaller: boolean;
 
-  constructor(lockName: string, waitMs: number, holder: LockInfo | null | undefined) {
+  constructor(
+    lockName: string,
+    waitMs: number,
+    holder: LockInfo | null | undefined,
+    ownHolder?: OwnHolder,
+  ) {
     const after = waitMs > 0 ? `not acquired within ${waitMs} ms` : 'not acquired';
-    super(`lock ${quoted(lockName)} ${after}: ${describeHolder(holder)}`);
+    const hint = ownHolder === undefined ? '' : ownHolderTexts[ownHolder];
+    super(`lock ${quoted(lockName)} ${after}: ${describeHolder(holder)}${hint}`);
+    this.isHeldByCaller = ownHolder === 'caller';
     this.lockName = lockName;
     this.holder = holder ?? null;
   }
 }
 
 function describeHolder(holder: LockInfo | null | undefined): string {
-  if (holder === undefined) return 'held by another client';
+  if (holder === undefined) return 'held by another owner';
   if (holder === null) return 'other clients were first';
   const { owner, token, ttlMs } = holder;
   const seconds = Math.ceil(ttlMs / 1_000);

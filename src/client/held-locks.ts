@@ -1,5 +1,5 @@
 import { ChurnSet } from '../base/churn-map.ts';
-import type { Lock } from './lock.ts';
+import type { HeldLock } from './lock.ts';
 import { runtime } from './runtime.ts';
 
 const checkMs = 250;
@@ -12,16 +12,18 @@ const gapMsMax = 1_000;
  * would be extended or given up too late. One timer therefore looks for such gaps.
  */
 export class HeldLocks {
-  readonly #locks = new ChurnSet<Lock>();
+  readonly #locks = new ChurnSet<HeldLock>();
   #isWatching = false;
 
   readonly hasAny = (): boolean => this.#locks.size > 0;
 
-  readonly delete = (lock: Lock): void => void this.#locks.delete(lock);
-
-  add(lock: Lock): void {
+  add(lock: HeldLock): void {
     this.#locks.add(lock);
     if (!this.#isWatching) this.#watch();
+  }
+
+  delete(lock: HeldLock): void {
+    this.#locks.delete(lock);
   }
 
   loseAll(): void {

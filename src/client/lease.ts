@@ -1,13 +1,13 @@
 import { AsyncResource } from 'node:async_hooks';
 import type { Words } from './command-keys.ts';
-import { ReplyError } from './errors.ts';
+import { ClosedError, ReplyError } from './errors.ts';
 import { lockInfoOf } from './lock-info.ts';
 import { badOption } from './options/option-values.ts';
 import { generateOwner, ownerInTransit } from './owners.ts';
 import type { Leftover } from './routing/backlog.ts';
 import { isTemporary } from './routing/failures.ts';
 import { type LaneName, patienceMsMax } from './routing/lane.ts';
-import { closedError, type Nodes, replyMsDefault } from './routing/nodes.ts';
+import { type Nodes, replyMsDefault } from './routing/nodes.ts';
 import { type TimeLimit, Trace } from './routing/request.ts';
 import type { Node } from './routing/topology.ts';
 import { runtime } from './runtime.ts';
@@ -24,13 +24,17 @@ export interface LeaseOptions {
   readonly holdMsMin: number;
   /** `SHARED` or `LIMIT n`; empty for an exclusive lock. */
   readonly mode: readonly (string | number)[];
-  readonly clientName: string;
+  /** The beginning of a generated owner. */
+  readonly ownerPrefix: string;
 }
 
 /** The reply to a command that acquired or extended the lease. */
 export interface Confirmation {
   readonly kind: 'grant';
+  /** The largest token of the lease's locks. */
   readonly token: number;
+  /** The token of each lock, if the command has acquired several. */
+  readonly tokens?: readonly number[] | undefined;
   /** The time just before the command was sent. */
   readonly sentAtMs: number;
   /** The node that has granted the lease. */
@@ -61,8 +65,8 @@ export class Lease implements Leftover {
   readonly trace = new Trace();
   /** The `AsyncLocalStorage` context of the caller that acquires the lease. */
   readonly context = new AsyncResource('FencepostLease');
-  readonly #nodes: Nodes;
-  /** The lease was released, or the client gave up acquiring it. */
+  /** The connections to its database. */
+  readonly nodes: Nodes;
   #isOver = false;
   /** Whether a caller has got the lock, and hasn't tried to hand it over. */
   #isInUse = false;
@@ -78,8 +82,13 @@ export class Lease implements Leftover {
   #renewedMs = runtime.nowMs();
 
   constructor(nodes: Nodes, options: LeaseOptions) {
-    this.#nodes = nodes;
+    this.nodes = nodes;
     this.options = options;
+  }
+
+  /** Whether the lease was released, or the client gave up acquiring it. */
+  get isOver(): boolean {
+    return this.#isOver;
   }
 
   get lane(): LaneName {
@@ -88,6 +97,10 @@ export class Lease implements Leftover {
 
   get chosenOwner(): string | undefined {
     return this.options.isOwnerChosen ? this.options.owner : undefined;
+  }
+
+  hasAnyOf(names: readonly string[]): boolean {
+    return names.some((name) => this.options.names.includes(name));
   }
 
   lockCommand(): Words {
@@ -137,9 +150,7 @@ export class Lease implements Leftover {
     } as const;
     const leaseMs = Math.max(ttlMs, this.#keptMs());
     const answers = await Promise.all(
-      names.map((key) =>
-        this.#nodes.request(['KEXTEND', key, owner, leaseMs], { key, ...options }),
-      ),
+      names.map((key) => this.nodes.request(['KEXTEND', key, owner, leaseMs], { key, ...options })),
     );
     if (answers.some(({ reply }) => typeof reply !== 'number')) return { kind: 'gone' };
     if (Math.max(...answers.map(({ reply }) => Number(reply))) !== token) {
@@ -153,7 +164,7 @@ export class Lease implements Leftover {
   async finishExtension(extension: Promise<void>): Promise<void> {
     const ended = new AbortController();
     void extension.then(() => ended.abort());
-    await pause(Math.min(patienceMsMax, this.#nodes.replyMsMax / 2), ended.signal);
+    await pause(Math.min(patienceMsMax, this.nodes.replyMsMax / 2), ended.signal);
     this.trace.cancel(new Error('the lease was handed over'));
   }
 
@@ -172,16 +183,16 @@ export class Lease implements Leftover {
     // A late copy could replace the next lease of a chosen owner.
     const { isOwnerChosen } = previous;
     const lane: LaneName = isOwnerChosen ? 'chosen' : 'main';
-    const options = { key, limitMs: this.#nodes.replyMsMax, sinceMs, lane, names, trace };
+    const options = { key, limitMs: this.nodes.replyMsMax, sinceMs, lane, names, trace };
     const replacement = ['SET', key, owner, 'IFEQ', previous.owner, 'PX', ttlMs];
-    const set = await this.#nodes.request(replacement, {
+    const set = await this.nodes.request(replacement, {
       ...options,
       abandonsCopies: isOwnerChosen,
     });
     if (set.reply === null && !set.isRepeated) return undefined;
     // This returns the token, and shows whether an earlier copy of the SET has succeeded.
     while (!this.#isOver) {
-      const answer = await this.#nodes.request(['KEXTEND', key, owner, ttlMs], options);
+      const answer = await this.nodes.request(['KEXTEND', key, owner, ttlMs], options);
       const { reply: token, sentAtMs, link } = answer;
       if (typeof token !== 'number') return undefined;
       const grant = { kind: 'grant', token, sentAtMs, node: link.lane.node } as const;
@@ -197,12 +208,12 @@ export class Lease implements Leftover {
    * @throws FencepostError BAD_OPTION unless this is a plain lease of one exclusive lock
    */
   inTransit(ttlMs: number): Lease {
-    const { names, mode, holdMsMin, clientName } = this.options;
+    const { names, mode, holdMsMin, ownerPrefix } = this.options;
     if (names.length > 1 || mode.length > 0 || holdMsMin > 0) {
       throw badOption("handOver can't be combined with shared, limit, minHoldMs or several names");
     }
-    const owner = ownerInTransit(generateOwner(clientName));
-    return new Lease(this.#nodes, { ...this.options, owner, isOwnerChosen: false, ttlMs });
+    const owner = ownerInTransit(generateOwner(ownerPrefix));
+    return new Lease(this.nodes, { ...this.options, owner, isOwnerChosen: false, ttlMs });
   }
 
   /**
@@ -213,8 +224,8 @@ export class Lease implements Leftover {
    */
   async release(): Promise<boolean | undefined> {
     const { trace } = this;
-    const { replyMsMax: limitMs } = this.#nodes;
-    if (this.#nodes.isClosed) throw closedError();
+    const { replyMsMax: limitMs } = this.nodes;
+    if (this.nodes.isClosed) throw new ClosedError();
     this.#isOver = true;
     if (trace.requests.length > 0) trace.cancel(new Error('the lease was released'));
     if (this.options.isOwnerChosen) return await this.#unlock({ limitMs });
@@ -232,7 +243,7 @@ export class Lease implements Leftover {
         return this.releaseIfHeld({ limitMs, sinceMs });
       });
     } catch (failure) {
-      if (isTemporary(failure)) this.#nodes.backlog.add(this);
+      if (isTemporary(failure)) this.nodes.backlog.add(this);
       throw failure;
     }
   }
@@ -260,7 +271,7 @@ export class Lease implements Leftover {
     const words = ['KGET', key, 'OWNER', this.options.owner];
     try {
       for (;;) {
-        const { reply, sentAtMs } = await this.#nodes.request(words, {
+        const { reply, sentAtMs } = await this.nodes.request(words, {
           key,
           isRelease: true,
           ...limit,
@@ -294,7 +305,7 @@ export class Lease implements Leftover {
     const final = [...unlock, 'FINAL', token];
     if (keptMs > 0) final.push('KEEP', holdMsMin);
     // A chosen owner may acquire the lock again, so its release can't be final.
-    const answer = await this.#nodes.request(isOwnerChosen ? plain : final, {
+    const answer = await this.nodes.request(isOwnerChosen ? plain : final, {
       key,
       limitMs: limit.limitMs,
       sinceMs: limit.sinceMs,
@@ -329,7 +340,7 @@ export class Lease implements Leftover {
    */
   #noteEnd(isFinal: boolean): void {
     const { trace } = this;
-    const { backlog } = this.#nodes;
+    const { backlog } = this.nodes;
     if (trace.links.length > 0) trace.onCopyEnd = () => backlog.add(this);
     else if (!isFinal && !this.#isEnded && trace.mayAcquire) backlog.add(this);
     this.#isEnded = true;
@@ -338,6 +349,6 @@ export class Lease implements Leftover {
   /** A token spares a later lease, which a restore or a delayed acquisition may have begun. */
   async #endLaterLease(limit: TimeLimit): Promise<void> {
     this.#finalToken = 0;
-    await this.#unlock(limit).catch(() => this.#nodes.backlog.add(this));
+    await this.#unlock(limit).catch(() => this.nodes.backlog.add(this));
   }
 }

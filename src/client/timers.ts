@@ -37,6 +37,30 @@ export function pause(ms: number, signal?: AbortSignal): Promise<void> {
   });
 }
 
+/** Cancelling returns within a second, and timers can be late. */
+const cancelMsMax = 900;
+
+/** Resolves with undefined if the work is still running `ms` after the signal has aborted. */
+export function limitAfterAbort<Result>(
+  work: Promise<Result>,
+  signal: AbortSignal | undefined,
+  ms = cancelMsMax,
+): Promise<Result | undefined> {
+  if (signal === undefined) return work;
+  return new Promise((resolve, reject) => {
+    let timer: Timer | undefined;
+    const limit = (): void => {
+      timer = runtime.after(ms, () => resolve(undefined));
+    };
+    const stopListening = onAbort(signal.aborted ? undefined : signal, limit);
+    if (signal.aborted) limit();
+    void work.then(resolve, reject).finally(() => {
+      timer?.cancel();
+      stopListening();
+    });
+  });
+}
+
 interface Listeners {
   readonly all: Set<() => void>;
   readonly notify: () => void;

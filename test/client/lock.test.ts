@@ -2,7 +2,7 @@ import { beforeEach, expect, test, vi } from 'vitest';
 import { type Candidate, elect, observe } from '../../src/client/election.ts';
 import { ReplyError } from '../../src/client/errors.ts';
 import { Lease } from '../../src/client/lease.ts';
-import { Lock } from '../../src/client/lock.ts';
+import { HeldLock } from '../../src/client/lock.ts';
 import type { Nodes } from '../../src/client/routing/nodes.ts';
 
 beforeEach(() => {
@@ -25,10 +25,10 @@ function hold() {
   const lease = new Lease({ request } as unknown as Nodes, {
     ...options,
     names: ['k'],
-    clientName: '',
+    ownerPrefix: '',
   });
   const grant = { kind: 'grant', token, sentAtMs: performance.now() } as const;
-  const lock = new Lock({ lease, grant, maxHoldMs: Infinity, onEnd: () => undefined });
+  const lock = new HeldLock({ lease, grant, maxHoldMs: Infinity, onEnd: () => undefined });
   return { lock, sent, reply };
 }
 

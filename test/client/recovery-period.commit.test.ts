@@ -2,7 +2,7 @@ import { cp, mkdtemp, rm } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { afterAll, beforeAll, expect, test } from 'vitest';
-import { FencepostClient } from '../../src/index.ts';
+import { FencepostClient, outcomeOf } from '../../src/index.ts';
 import { runFencepost } from '../harness/run-command.ts';
 import { type ServerProcess, startServer } from '../harness/server-process.ts';
 
@@ -36,6 +36,11 @@ test.for([1, 1_500])('a wait of %i ms that ends earlier gets the refusal', async
     expect(client.tryAcquire('b', options)).rejects.toThrow(refusal),
     expect(client.using(['{c}1', '{c}2'], options, () => 0)).rejects.toThrow(refusal),
   ]);
+});
+
+test.for([0, 1_500])('a wait of %i ms is refused, which is no outage', async (waitMs) => {
+  const failure = await client.acquire('a', { ttlMs: 600_000, waitMs }).catch((each) => each);
+  expect(outcomeOf(failure)).toBe('refused');
 });
 
 test.for([

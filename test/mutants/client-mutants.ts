@@ -162,7 +162,7 @@ export const clientMutants: readonly Mutant[] = [
   mutant(
     'failed-handover-kept',
     "a failed handover doesn't release the lock in transit",
-    { file: lock, from: 'of [this.#lease, transit]', to: 'of [this.#lease]' },
+    { file: lock, from: 'of [this.lease, transit]', to: 'of [this.lease]' },
     {
       ...stalls,
       clientFaults: ['stalled-route'],
@@ -171,8 +171,8 @@ export const clientMutants: readonly Mutant[] = [
   ),
   mutant('release-aborts', 'the signal aborts after a release', {
     file: lock,
-    from: 'const wasHeld = await this.#lease.release();',
-    to: 'this.#aborter.abort(); const wasHeld = await this.#lease.release();',
+    from: 'const wasHeld = await this.lease.release();',
+    to: 'this.#aborter.abort(); const wasHeld = await this.lease.release();',
   }),
   mutant(
     'abandoned-grant-kept',
@@ -249,6 +249,18 @@ export const clientMutants: readonly Mutant[] = [
     'a handover gives the lock to an owner that has ended',
     { file: 'src/commands/keys/strings.ts', from: 'hasEnded(context, key, value)', to: 'false' },
     "a receiver's command arrives after it has given up",
+  ),
+  scripted(
+    'first-call-releases',
+    'the first call that leaves a reentrant lease releases it',
+    { file: lock, from: 'if (this.#callCount > 0)', to: 'if (false)' },
+    'a reentrant call outlasts its caller',
+  ),
+  scripted(
+    'ended-lease-joined',
+    'a reentrant call joins a lease that its caller has released',
+    { file: 'src/client/reentrancy.ts', from: ' && isTrusted(lock)', to: '' },
+    'a task asks for a reentrant lock after its caller has left',
   ),
   scripted(
     'early-release-heeded',

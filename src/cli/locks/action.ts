@@ -13,6 +13,7 @@ export interface LockOptions {
   readonly ttl: number;
   readonly wait: number;
   readonly holdAtLeast?: number;
+  readonly holdAtMost?: number;
   readonly shared?: boolean;
   readonly limit?: number;
   readonly owner?: string;
@@ -64,6 +65,12 @@ export function callOf({ client }: Pick<Context, 'client'>): Call {
 }
 
 /**
+ * `run` stops its job at the end of the maximum hold. The client's limit comes this much later, and
+ * ends the lease of a job that survives even SIGKILL, as on a file system that hangs.
+ */
+const stopDelayMs = 1_000;
+
+/**
  * Acquires a lock, and prints its owner and token.
  *
  * @param makeRoom is called after a refusal, and returns whether to ask once more
@@ -84,6 +91,7 @@ export async function acquire(
       ...(chosen !== undefined && { owner: chosen }),
       ...(signal && { signal }),
       minHoldMs: options.holdAtLeast ?? 0,
+      maxHoldMs: (options.holdAtMost ?? Number.POSITIVE_INFINITY) + stopDelayMs,
     };
     const lock = await client.acquire(name, terms).catch(async (failure: unknown) => {
       if (!(failure instanceof LockTimeoutError && (await makeRoom?.(failure)))) throw failure;

@@ -9,7 +9,7 @@ import {
   serverSuffixOf,
   withClientOptions,
 } from '../connection-options.ts';
-import { parseDuration, parseSeconds, parseTtl, ttlMsDefault } from '../duration.ts';
+import { parseDuration, parsePeriod, parseSeconds, parseTtl, ttlMsDefault } from '../duration.ts';
 import { exitCodes, reportFailure, writeUsageError } from '../exit-codes.ts';
 import { Output } from '../output.ts';
 import type { Action, LockOptions, Shell } from './action.ts';
@@ -41,6 +41,7 @@ export function addLockCommands(
       .usage('[options] <name> -- <command...>')
       .addOption(ttlOption())
       .addOption(holdOption())
+      .addOption(holdLimitOption())
       .option(
         '--allow-daemons',
         'release the lock when the command exits, even if it has left processes running',
@@ -182,6 +183,11 @@ function holdOption(): Option {
   const summary =
     'keep the lock for this long after acquiring it, even if the command ends earlier';
   return new Option('--hold-at-least <duration>', summary).argParser(parseDuration);
+}
+
+function holdLimitOption(): Option {
+  const summary = 'stop the command, and fail, once it has held the lock for this long';
+  return new Option('--hold-at-most <duration>', summary).argParser(parsePeriod);
 }
 
 /** Adds the options for acquiring a lock. The short ones are those of flock, except for `-q`. */

@@ -1,10 +1,12 @@
 import { FencepostError, messageOf } from '../../base/errors.ts';
 import { LockTimeoutError, quoted } from '../../client/errors.ts';
 import type { Lock } from '../../client/lock.ts';
+import { limitAfterAbort } from '../../client/timers.ts';
 import { formatDuration } from '../duration.ts';
 import { exitCodes, writeError } from '../exit-codes.ts';
 import { type Action, acquire, type Context, type LockOptions } from '../locks/action.ts';
 import { Output } from '../output.ts';
+import { isInsideJob, refuseOwnLock, variablesForJob } from './enclosing-jobs.ts';
 import { writeRecord } from './hold-record.ts';
 import { exitCodeOfSignal, Job } from './job.ts';
 import { findOutageNotice, keepReleasingOverdue, releaseOverdue } from './overdue-holds.ts';
@@ -85,6 +87,11 @@ async function acquireOrExplain(
   const { client } = context;
   // Standard output belongs to the command.
   const output = context.isJson ? new Output(process.stderr, true) : undefined;
+  if (isInsideJob()) {
+    // The acquisition reports a server that fails.
+    const lookup = client.get(name).catch(() => undefined);
+    refuseOwnLock(await limitAfterAbort(lookup, context.signal, 0), options);
+  }
   const settled = new AbortController();
   // The job doesn't wait for a check that is in flight.
   if (options.wait > 0) void keepReleasingOverdue(client, name, settled.signal);
@@ -93,6 +100,7 @@ async function acquireOrExplain(
       releaseOverdue(client, holder),
     );
   } catch (failure) {
+    if (failure instanceof LockTimeoutError) refuseOwnLock(failure.holder, options);
     const notice = failure instanceof LockTimeoutError && (await findOutageNotice(client, name));
     if (notice) writeError(notice);
     throw failure;
@@ -105,21 +113,32 @@ async function runJob(
   job: Job,
   words: readonly string[],
   lock: Lock,
-  { ttl, allowDaemons = false }: LockOptions,
+  { ttl, holdAtMost = Number.POSITIVE_INFINITY, allowDaemons = false }: LockOptions,
 ): Promise<number> {
   job.allow(lock.trustedMs);
   const timer = setInterval(() => job.allow(lock.trustedMs), Math.min(ttl / 20, 60_000));
   let stopped: Promise<void> | undefined;
-  lock.signal.addEventListener('abort', () => {
+  const stop = (reason: string): void => {
+    if (stopped !== undefined) return;
     clearInterval(timer);
-    writeError(`${lock.signal.reason.message}; stopping the command`);
+    writeError(`${reason}; stopping the command`);
     stopped = job.stop();
-  });
-  const exitCode = await job.run(words, { FENCEPOST_TOKEN: String(lock.token) }, allowDaemons);
+  };
+  lock.signal.addEventListener('abort', () => stop(lock.signal.reason.message));
+  const stopOverdue = (): void =>
+    stop(`lock ${quoted(lock.name)} has reached its maximum hold of ${formatDuration(holdAtMost)}`);
+  const limit = holdAtMost < timerMsMax ? setTimeout(stopOverdue, holdAtMost) : undefined;
+  const variables = { FENCEPOST_TOKEN: String(lock.token), ...variablesForJob(lock.owner) };
+  const exitCode = await job.run(words, variables, allowDaemons);
+  clearTimeout(limit);
   await stopped;
   clearInterval(timer);
-  return exitCode;
+  // A job may handle SIGTERM, and exit with 0.
+  return stopped === undefined ? exitCode : exitCode || exitCodes.failed;
 }
+
+/** No timer lasts longer, so only the client's own limit stops such a job. */
+const timerMsMax = 2 ** 31;
 
 /** Returns whether the lock was held until now. */
 async function release(lock: Lock, { ttl, holdAtLeast = 0 }: LockOptions): Promise<boolean> {

@@ -22,6 +22,8 @@ export const clientStories = {
     acquireDuringRelease('held'),
   "an old acquisition gets the lock after a chosen owner's release has found it lost": () =>
     acquireDuringRelease('lost'),
+  'a reentrant call outlasts its caller': outlastCaller,
+  'a task asks for a reentrant lock after its caller has left': enterLate,
 } as const;
 
 const delayMs = 10_000;
@@ -161,6 +163,36 @@ function acquireDuringRelease(state: 'held' | 'lost'): Promise<void> {
     const wasHeld = await scene.finish(released);
     if (wasHeld !== (state === 'held')) throw new Error(`release() returns ${wasHeld}`);
     await watchFreeLock(scene, 10);
+  });
+}
+
+/** The lease must last until the last call has left, and no longer. */
+function outlastCaller(): Promise<void> {
+  return play(async (scene, app) => {
+    const options = { ttlMs: 600, reentrant: true };
+    const inner = await scene.run(app, (client) =>
+      client.using('job', options, () => client.acquire('job', options)),
+    );
+    await scene.wait(2_000);
+    if (scene.heldKeys.length === 0 || inner.trustedMs === 0) {
+      throw new Error('a holder keeps its lock until its work has stopped: job');
+    }
+    await scene.run(app, () => inner.release());
+    await watchFreeLock(scene, 100);
+  });
+}
+
+/** A task that the holder has started still has its context when a rival has got the lock. */
+function enterLate(): Promise<void> {
+  return play(async (scene, app, other) => {
+    const { task } = await scene.run(app, (client) =>
+      client.using('job', { ttlMs }, () => {
+        const enter = () => client.tryAcquire('job', { ttlMs, reentrant: true });
+        return { task: app.process.sleep(500).then(enter) };
+      }),
+    );
+    await scene.run(other, (client) => client.acquire('job', { ttlMs }));
+    if (await scene.finish(task)) throw new Error('a trusted lease is held: job');
   });
 }
 
