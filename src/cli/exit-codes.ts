@@ -28,6 +28,7 @@ export const exitCodes = {
   unavailable: 69,
   internalError: 70,
   busy: 75,
+  recovering: 77,
   notExecutable: 126,
   notFound: 127,
 } as const;
@@ -59,6 +60,7 @@ Exit codes:
   69  no reply from the server
   70  serve: internal error
   75  another client holds the lock
+  77  a recovery period refuses the request
   126 run: the command can't be executed
   127 run: the command doesn't exist`;
 
@@ -125,6 +127,8 @@ export function reportOutputFailure(
 }
 
 export function exitCodeOfReply(failure: ReplyError): number {
+  // A script must neither skip its job, as after 75, nor run it without the lock, as after 69.
+  if (findErrorKind(failure.message) === 'recovering') return exitCodes.recovering;
   const isLeaderless = failure instanceof ClusterDownError || failure instanceof UncertainError;
   return isLeaderless ? exitCodes.unavailable : exitCodes.failed;
 }

@@ -49,7 +49,7 @@ test.for([
 ])('fencepost %s reports the refusal, and no conflict', async ([command = '', ...args]) => {
   const options = ['--port', String(server.port), '--ttl', '10m', '--wait', '1s'];
   const { code, stderr } = await runFencepost([command, ...options, ...args]);
-  expect([code, stderr]).toEqual([1, expect.stringContaining(refusal)]);
+  expect([code, stderr]).toEqual([77, expect.stringContaining(refusal)]);
 });
 
 test('a waiter gets the lock, and a standby leads, when the period ends', async () => {
