@@ -1,3 +1,4 @@
+import { hostname } from 'node:os';
 import { setTimeout as delay } from 'node:timers/promises';
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 import { askOnce } from '../../test/harness/connection.ts';
@@ -127,7 +128,12 @@ async function failLeader(kind: 'killed' | 'frozen', ms: number): Promise<void> 
     return (await group.leader()) === victim || undefined;
   });
   // A Sentinel client keeps a node that forwards its commands, until its connection closes.
-  const names = programs.flatMap(({ drivers }) => drivers.map(({ settings }) => settings.name));
+  const names = programs.flatMap(({ form, drivers }) =>
+    drivers.map(({ settings: { mode, name }, pid }) =>
+      // With Sentinel, the TypeScript client's `name` is the master's, so it keeps its default.
+      form.form === 'typescript' && mode === 'sentinel' ? `${hostname()}:${pid}` : name,
+    ),
+  );
   await eventually(`every process uses node ${victim}`, stepMsMax, async () => {
     const clients = await clientsOf(victim);
     if (names.every((name) => clients.includes(`name=${name} `))) return true;

@@ -3,8 +3,9 @@ import { badOption } from './options/option-values.ts';
 import { runtime } from './runtime.ts';
 
 /*
- * A generated owner consists of the client's name, an optional label and a UUID. A suffix carries
- * what must change in the same step as the holder; `base/minimum-hold.ts` has another one.
+ * A generated owner consists of the client's name and process, an optional label and a UUID. A
+ * suffix carries what must change in the same step as the holder; `base/minimum-hold.ts` has
+ * another one.
  */
 
 /** The label precedes the UUID, because all releases expect the marks directly after that. */

@@ -19,6 +19,8 @@ export interface Runtime {
   /** Returns a number from 0 up to, but excluding, 1. */
   random(): number;
   uuid(): string;
+  /** Returns the host name and the process id. */
+  processName(): string;
   /** Starts a timer that fires even while an application's test has mocked the global timers. */
   after(ms: number, action: () => void): Timer;
   /**
@@ -39,6 +41,7 @@ export const runtime: Runtime = {
   nowMs: process.platform === 'linux' ? nowWithSuspensionsMs : () => performance.now(),
   random: () => Math.random(),
   uuid: () => randomUUID(),
+  processName: () => `${os.hostname()}:${process.pid}`,
   after,
   afterMockable: (ms, action) => new NodeTimer(globalThis, ms, action),
   afterPoll: (action) => runOnce(atLoad.setImmediate, setImmediate, action),

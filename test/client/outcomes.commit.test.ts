@@ -111,7 +111,7 @@ describe('a label', () => {
   test('keeps the marks of a minimum hold and a handover', async () => {
     const { scene, app, acquire } = await start(1);
     const kept = await acquire(app, 'cron', { label, minHoldMs: 5 });
-    expect(kept.owner).toMatch(/^app-1:label\(trace \(7\): ü\):[\da-f-]{36}:/);
+    expect(kept.owner).toMatch(/^app-1:host:1:label\(trace \(7\): ü\):[\da-f-]{36}:/);
     expect(findMinimumHoldMs(kept.owner)).toBe(5);
     const lock = await acquire(app, 'job', { label });
     const handover = await scene.run(app, () => lock.handOver({ ttlMs }));

@@ -39,6 +39,7 @@ export function replaceRuntime(scheduler: Scheduler): () => void {
     nowMs: () => scheduler.nowMs,
     random: () => running().options.prng.u32() / 2 ** 32,
     uuid: () => running().uuid(),
+    processName: () => 'host:1',
     after: (ms, action) => running().after(ms, action, true),
     afterMockable: (ms, action) => running().after(ms, action, !running().options.hasMockedTimers),
     afterPoll: (action) => running().soon('check', action),
