@@ -1,0 +1,182 @@
+package fencepost;
+
+import static fencepost.Server.MINUTE;
+import static fencepost.Server.ONCE;
+import static fencepost.Server.PATIENT;
+import static fencepost.Server.SHARED;
+import static fencepost.Server.SHORT_TTL;
+import static fencepost.Server.eventually;
+import static fencepost.Server.start;
+import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertFalse;
+import static org.junit.jupiter.api.Assertions.assertNull;
+import static org.junit.jupiter.api.Assertions.assertThrows;
+import static org.junit.jupiter.api.Assertions.assertTrue;
+
+import java.util.List;
+import java.util.Set;
+import java.util.concurrent.CompletableFuture;
+import java.util.stream.Stream;
+import org.junit.jupiter.api.Test;
+import org.junit.jupiter.params.ParameterizedTest;
+import org.junit.jupiter.params.provider.ValueSource;
+import redis.clients.jedis.DefaultJedisClientConfig;
+import redis.clients.jedis.RedisClient;
+import redis.clients.jedis.RedisClusterClient;
+import redis.clients.jedis.RedisSentinelClient;
+import redis.clients.jedis.UnifiedJedis;
+import redis.clients.jedis.params.SetParams;
+import redis.clients.jedis.util.PrefixedKeyArgumentPreProcessor;
+import redis.clients.jedis.util.SafeEncoder;
+
+/** Tests what depends on the application's Jedis client. */
+class ClientTest {
+  private static final PrefixedKeyArgumentPreProcessor PREFIX =
+      new PrefixedKeyArgumentPreProcessor("shop:");
+
+  private final String name = Server.newName() + " Größe 日本\r\n";
+
+  @ParameterizedTest
+  @ValueSource(strings = {"address", "resp2", "setter", "sentinel"})
+  void setNxAndThePackageExcludeEachOtherUnderPrefix(String setup) throws Exception {
+    checkPrefix(SHARED, connectWithPrefix(setup));
+  }
+
+  @Test
+  void prefixAlsoAppliesInClusterMode() throws Exception {
+    var config = DefaultJedisClientConfig.builder().commandKeyArgumentPreProcessor(PREFIX).build();
+    try (var server = new Server(3)) {
+      checkPrefix(server,
+          RedisClusterClient.builder().nodes(Set.of(server.address)).clientConfig(config).build());
+    }
+  }
+
+  private void checkPrefix(Server server, UnifiedJedis client) throws Exception {
+    try (client;
+        var locks = new Locks(client)) {
+      var key = (String) client.eval("return KEYS[1]", List.of(name), List.of());
+      assertEquals("shop:" + name, key);
+      var ifFree = SetParams.setParams().nx().px(600_000);
+      try (var lease = locks.acquire(name, ONCE)) {
+        assertEquals(lease.owner(), server.admin.get(key));
+        assertEquals(List.of(new Holder(lease.owner(), lease.token())), locks.holders(name));
+        assertNull(client.set(name, "library", ifFree));
+      }
+      assertEquals("OK", client.set(name, "library", ifFree));
+      assertThrows(LockException.Taken.class, () -> locks.acquire(name));
+      var names = List.of("{" + name + "}1", "{" + name + "}2");
+      try (var _ = locks.acquireAll(names, ONCE)) {
+        names.forEach(each -> assertNull(client.set(each, "library", ifFree)));
+      }
+    }
+  }
+
+  @Test
+  void userWhoMayOnlyLockHasThePrefixAndPolls() throws Exception {
+    var login = SHARED.user("+klock", "+kextend", "+kunlock");
+    try (var client = SHARED.connect(login.commandKeyArgumentPreProcessor(PREFIX), 8);
+        var locks = new Locks(client)) {
+      SHARED.call("KLOCK", "shop:" + name, "rival", 3_000);
+      var lease = locks.acquire(name, PATIENT);
+      assertEquals(lease.owner(), SHARED.admin.get("shop:" + name));
+      lease.close();
+    }
+  }
+
+  @Test
+  void lossNamesTheErrorThatHasCausedIt() throws Exception {
+    try (var client = SHARED.connect(SHARED.user("+klock", "+kunlock"), 8)) {
+      var lease = new Locks(client).acquire(name, ONCE.ttl(SHORT_TTL));
+      assertTrue(lease.awaitLoss(MINUTE));
+      var message = assertThrows(LockException.Lost.class, lease::close).getMessage();
+      assertTrue(message.matches("(?si).*NOPERM.*kextend.*"), message);
+    }
+  }
+
+  @Test
+  void waitersAndTheirSubscriptionLeaveRoomInPoolOfTwo() throws Exception {
+    var id = Server.newName();
+    try (var client = SHARED.connect(DefaultJedisClientConfig.builder().clientName(id), 2)) {
+      var locks = new Locks(client);
+      var lease = locks.acquire(name, ONCE.ttl(SHORT_TTL));
+      final var waiters = Stream.generate(
+          () -> start(() -> locks.acquire(name, PATIENT).run(Lease::token))).limit(30).toList();
+      SHARED.awaitWaiters(name, 30);
+      eventually(() -> isSubscribed(id));
+      try (var _ = client.getPool().getResource()) {
+        assertFalse(lease.awaitLoss(SHORT_TTL));
+      }
+      lease.close();
+      for (var waiter : waiters) {
+        assertTrue(waiter.get() > lease.token());
+      }
+      locks.close();
+      eventually(() -> !isSubscribed(id));
+    }
+  }
+
+  @Test
+  void fullPoolIsNamedWithItsSetting() throws Exception {
+    try (var client = SHARED.connect(DefaultJedisClientConfig.builder(), 1)) {
+      var locks = new Locks(client);
+      var lease = locks.acquire(name, ONCE.ttl(SHORT_TTL));
+      try (var _ = client.getPool().getResource()) {
+        var outage = assertThrows(LockException.Outage.class, () -> locks.acquire(name + "2"));
+        assertTrue(outage.getMessage().contains("maxTotal"), outage.getMessage());
+      }
+      var loss = assertThrows(LockException.Lost.class, lease::close);
+      assertTrue(loss.getMessage().contains("maxTotal"), loss.getMessage());
+      locks.close();
+      eventually(() -> !SHARED.admin.exists(name + "2"));
+    }
+  }
+
+  @Test
+  void cancelledCallersDoNotWaitForFrozenNode() throws Exception {
+    var config = DefaultJedisClientConfig.builder().timeoutMillis(0);
+    try (var server = new Server(1);
+        var client = server.connect(config, 8)) {
+      var locks = new Locks(client);
+      final var lease = locks.acquire(name, ONCE);
+      var ending = new CompletableFuture<InterruptedException>();
+      var waiter = start(() -> ending.complete(
+          assertThrows(InterruptedException.class, () -> locks.acquire(name, PATIENT))));
+      server.awaitWaiters(name, 1);
+      server.signal("STOP");
+      try {
+        waiter.cancel(true);
+        ending.get();
+        assertThrows(InterruptedException.class, () -> lease.run(_ -> {
+          throw new InterruptedException();
+        }));
+      } finally {
+        server.signal("CONT");
+      }
+      locks.close();
+      assertEquals(Set.of(), server.admin.keys("*"));
+      assertEquals(List.of(), server.call("KWAITERS", name));
+    }
+  }
+
+  private static boolean isSubscribed(String clientName) {
+    return SafeEncoder.encode((byte[]) SHARED.call("CLIENT", "LIST")).lines()
+        .anyMatch(line -> line.contains("name=" + clientName) && line.contains(" sub=1"));
+  }
+
+  private static UnifiedJedis connectWithPrefix(String setup) {
+    var plain = DefaultJedisClientConfig.builder().build();
+    var config = DefaultJedisClientConfig.builder().commandKeyArgumentPreProcessor(PREFIX);
+    var nodes = Set.of(SHARED.address);
+    return switch (setup) {
+      case "address" -> SHARED.connect(config, 8);
+      case "resp2" -> SHARED.connect(config.resp2(), 8);
+      case "sentinel" -> RedisSentinelClient.builder().masterName("mymaster").sentinels(nodes)
+          .sentinelClientConfig(plain).clientConfig(config.build()).build();
+      default -> {
+        var client = RedisClient.create(SHARED.address);
+        client.setKeyArgumentPreProcessor(PREFIX);
+        yield client;
+      }
+    };
+  }
+}

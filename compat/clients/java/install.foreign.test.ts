@@ -1,0 +1,130 @@
+import fs from 'node:fs';
+import { tmpdir } from 'node:os';
+import { delimiter, join } from 'node:path';
+import { afterAll, beforeAll, describe, expect, onTestFinished, test } from 'vitest';
+import { fencepostVersion } from '../../../src/telemetry/version.ts';
+import { askOnce } from '../../../test/harness/connection.ts';
+import { reservePorts } from '../../../test/harness/free-port.ts';
+import { NodeGroup } from '../../../test/harness/node-group.ts';
+import { withServer } from '../../harness/target.ts';
+import { Access } from '../access.ts';
+import { run } from '../run.ts';
+import { pathOf, prepare } from './form.ts';
+
+/* Installs the package outside the checkout, and runs the code of its README and its guide. */
+
+const packageFolder = pathOf('../../../clients/java');
+const [readme, guide] = [join(packageFolder, 'README.md'), pathOf('../../../docs/use/java.md')];
+const [fromCheckout = '', fromArchive = ''] = blocksOf(readme, 'sh');
+const [example = '', fixture = ''] = blocksOf(readme, 'java');
+const archive = `fencepost-${fencepostVersion}.jar`;
+
+describe.skipIf(prepare().length === 0)('the package for Java', { timeout: 600_000 }, () => {
+  let folder: string;
+  let project: string;
+  let variables: Record<string, string>;
+  const shell = (commands: string) => run(['sh', '-ec', commands], project, variables);
+  const write = (name: string, text: string) => fs.writeFileSync(join(project, name), text);
+  const launch = (source: string) => {
+    write('Main.java', source);
+    return shell('java -cp "$(cat classpath)" Main.java');
+  };
+
+  beforeAll(async () => {
+    folder = fs.mkdtempSync(join(tmpdir(), 'fencepost-java-'));
+    project = join(folder, 'project');
+    const [CHECKOUT, repository] = [join(folder, 'checkout'), join(folder, 'repository')];
+    const filter = (path: string) => path !== join(packageFolder, 'target');
+    fs.cpSync(packageFolder, join(CHECKOUT, 'clients/java'), { recursive: true, filter });
+    fs.symlinkSync(pathOf('../../../bin/fencepost.js'), join(folder, 'fencepost'));
+    fs.mkdirSync(join(project, 'src/test/java'), { recursive: true });
+    // The test installs into its own repository, and only reads the user's.
+    const flags = `-Dmaven.repo.local=${repository} -Dmaven.repo.local.tail=~/.m2/repository`;
+    const MAVEN_ARGS = `${process.env.MAVEN_ARGS ?? ''} -B ${flags}`;
+    variables = { CHECKOUT, MAVEN_ARGS, PATH: [folder, process.env.PATH].join(delimiter) };
+    await shell(fromCheckout);
+    // Another machine has only the archive.
+    fs.rmSync(join(repository, 'example'), { recursive: true });
+    fs.renameSync(join(CHECKOUT, 'clients/java/target', archive), join(project, archive));
+    fs.rmSync(CHECKOUT, { recursive: true });
+    await shell(fromArchive);
+    write('pom.xml', projectFile());
+    await shell('mvn -q dependency:build-classpath -Dmdep.outputFile=classpath');
+  }, 600_000);
+
+  afterAll(() => fs.rmSync(folder, { recursive: true }));
+
+  test("installs from an archive with the server's version, and takes a lock", async () => {
+    expect(fs.readFileSync(join(project, 'classpath'), 'utf8')).toContain(archive);
+    await withServer({}, async ({ port }) => {
+      const output = await launch(example.replace('7379', String(port)));
+      expect(output).toMatch(/^writing with token \d+\n/);
+      expect(await askOnce({ port }, ['KEYS', '*'], 30_000)).toEqual([]);
+    });
+  });
+
+  test('passes the test in its README, whose fixture starts a server', async () => {
+    write('src/test/java/ReportTest.java', fixture);
+    expect(await shell('mvn test')).toContain('Tests run: 1, Failures: 0, Errors: 0, Skipped: 0');
+  });
+
+  test('runs the examples of its guide on three nodes with TLS', async () => {
+    const [access, tlsPorts] = [new Access(), new Map<number, number>()];
+    onTestFinished(() => access.authority.remove());
+    const group = await NodeGroup.choose({
+      partitionCount: 1,
+      args: access.args,
+      flagsOf: (port) => ['--tls-port', `${tlsPorts.get(port)}`],
+    });
+    onTestFinished(() => group.stop());
+    for (const id of group.ids) tlsPorts.set(group.sparePortOf(id), await reservePorts(1));
+    const addressOf = (_: string, id: string) =>
+      `127.0.0.1:${tlsPorts.get(group.sparePortOf(Number(id)))}`;
+    write('ca.crt', fs.readFileSync(access.login.ca, 'utf8'));
+    write('app.password', `${access.login.password}\n`);
+    await shell(blocksOf(guide, 'sh').join(''));
+    await group.startAll();
+    await group.leaders();
+    const output = await launch(programOfGuide().replace(/10\.0\.0\.(\d):7379/g, addressOf));
+    expect(output.replace(/^SLF4J.*\n/gm, '').replace(/\d{13,}|PT[\d.]+S/g, 'N')).toBe(
+      [
+        'saving with N\n'.repeat(3),
+        'the leader is 10.0.0.7:8080\n',
+        ...['WAIT', 'ACQUIRE', 'RELEASE'].map((stage) => `${stage} [app:traced] N\n`),
+      ].join(''),
+    );
+    expect(await group.ask(1, 'KEYS', '*')).toEqual([]);
+  });
+});
+
+/** Returns a project with the README's dependency, and the package's JUnit and plugins. */
+function projectFile(): string {
+  const own = fs.readFileSync(join(packageFolder, 'pom.xml'), 'utf8');
+  return own
+    .replace('example.fencepost', 'com.example')
+    .replace('<artifactId>fencepost<', '<artifactId>report<')
+    .replace(/<dependency>.*?<\/dependency>/s, blocksOf(readme, 'xml').join(''));
+}
+
+/** The leader follows its own election, until it has seen itself. */
+function programOfGuide(): string {
+  const [connect, hold, several, elect, follow, trace] = blocksOf(guide, 'java');
+  return `import fencepost.*;
+    import redis.clients.jedis.*;
+    Locks shared;
+    void main() throws Exception {
+      ${connect}
+      shared = locks;
+      ${[hold, several, elect, trace].join('')}
+      traced.acquire("app:traced").close();
+      client.close();
+    }
+    void save(long token) { IO.println("saving with " + token); }
+    void lead(Lease lease) throws Exception { var locks = shared; ${follow} }
+    void announce(String leader) { IO.println("the leader is " + leader); shared.close(); }`;
+}
+
+function blocksOf(path: string, language: string): readonly string[] {
+  const pattern = new RegExp(`^\`\`\`${language}\n(.*?)^\`\`\`$`, 'gms');
+  return [...fs.readFileSync(path, 'utf8').matchAll(pattern)].map(([, code = '']) => code);
+}
