@@ -186,3 +186,22 @@ def test_client_of_the_other_form_is_refused():
         Locks(redis.asyncio.Redis())
     with pytest.raises(TypeError, match="use fencepost.Locks"):
         fencepost.asyncio.Locks(redis.Redis())
+
+
+@pytest.mark.parametrize("kind", ["cluster", "valkey cluster"])
+def test_cluster_client_does_not_hide_a_recovery_period(cluster, name, kind, monkeypatch):
+    def refuse(connection, *words, **options):
+        if words[0] == "KLOCK":
+            words = ("EVAL", "return redis.error_reply('TRYAGAIN the server has recovered')", 0)
+        return send(connection, *words, **options)
+
+    connection_class = (redis if kind == "cluster" else valkey).connection.AbstractConnection
+    send = connection_class.send_command
+    monkeypatch.setattr(connection_class, "send_command", refuse)
+    with CLIENTS[kind](cluster.port) as client, Locks(client) as locks:
+        with pytest.raises(
+            redis.RedisError if kind == "cluster" else valkey.ValkeyError, match="TTL"
+        ):
+            client.execute_command("KLOCK", name, "test", 1000)
+        with pytest.raises(LockRefusedError, match="has recovered"):
+            locks.acquire(name)

@@ -226,7 +226,10 @@ class Engine(ABC):
         if time >= command.due_at:
             command.due_at = time + _COPY_SECONDS
             copy_count = sum(time < each + OUTAGE_SECONDS for each in command.copies)
-            if copy_count < _COPIES_MAX and not command.is_queued:
+            if command.failure and not copy_count:  # It has already waited for its turn.
+                command.is_queued = True
+                self._queues[command.rank].appendleft(command)
+            elif copy_count < _COPIES_MAX and not command.is_queued:
                 command.is_queued = True
                 self._queues[command.rank].append(command)
             if copy_count and time >= max(self._login_due_at, self._heard_at + _COPY_SECONDS):
@@ -267,8 +270,7 @@ class Engine(ABC):
         for queue, copies, limit in zip(self._queues, self._in_flight, limits, strict=True):
             while queue and len(copies) < max(1, int(limit)) and self._has_free_connection():
                 command = queue.popleft()
-                command.is_queued = False
-                if not (command.is_abandoned or command.is_answered):
+                if command.is_queued and not (command.is_abandoned or command.is_answered):
                     self._send(command)
 
     def _has_free_connection(self) -> bool:
@@ -276,7 +278,7 @@ class Engine(ABC):
 
     def _send(self, command: Command) -> None:
         copy_id, sent_at = next(self._ids), now()
-        command.is_sent, command.due_at = True, sent_at + _COPY_SECONDS
+        command.is_queued, command.is_sent, command.due_at = False, True, sent_at + _COPY_SECONDS
         command.copies.append(sent_at)
         self._in_flight[command.rank][copy_id] = sent_at
 
@@ -285,8 +287,7 @@ class Engine(ABC):
             # A cluster client turns repeated TRYAGAINs into this exception, which would hide a
             # recovery period. The node's own client shows the reply.
             if type(command.failure).__name__ == "ClusterError":
-                node = target.get_node_from_key(command.key)
-                target = getattr(node, "redis_connection", getattr(node, "valkey_connection", node))
+                target = _find_node_client(target, command.key)
             return target.execute_command(*command.words)
 
         def receive(reply: Any, failure: BaseException | None) -> None:
@@ -306,6 +307,14 @@ class Engine(ABC):
             self.wake(command.routine)
 
         self.perform(command.routine, execute, receive)
+
+
+def _find_node_client(cluster: Any, key: str) -> Any:
+    node = cluster.get_node_from_key(key)
+    for getter in ("get_redis_connection", "get_valkey_connection"):
+        if hasattr(cluster, getter):
+            return getattr(cluster, getter)(node)
+    return node  # In asyncio, a node is its own client.
 
 
 def _find_pool_size(client: Any) -> int:

@@ -42,7 +42,13 @@ _TEMPORARY_REPLY = re.compile(r"(CLUSTERDOWN|LOADING|TRYAGAIN|LATE|UNCERTAIN) |m
 _REJECTED_CERTIFICATE = re.compile(r"CERTIFICATE|UNKNOWN_CA|HANDSHAKE_FAILURE|PEM lib|KEY_VALUES")
 # Sentinel's error has the failures of its nodes only as text.
 _SENTINEL_REFUSAL = re.compile(r"(Authentication|NoPermission)Error\b")
-_TEMPORARY_CLASSES = {"ConnectionError", "TimeoutError", "ClusterError", "TryAgainError"}
+_TEMPORARY_CLASSES = {
+    "ConnectionError",
+    "TimeoutError",
+    "ClusterError",
+    "TryAgainError",
+    "AskError",
+}
 
 
 def is_temporary(error: BaseException) -> bool:
