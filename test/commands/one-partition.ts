@@ -33,6 +33,8 @@ export interface OnePartitionOptions {
   readonly ttlMsMax?: number;
   /** Returns whether the keys belong to this partition. By default, all keys do. */
   readonly owns?: (keys: readonly ByteString[]) => boolean;
+  /** See `KeyspaceOptions`. By default, tokens count from 1. */
+  readonly tokenFloor?: () => number;
 }
 
 /**
@@ -58,10 +60,12 @@ export class OnePartition {
     leaseGuardPercent = 0,
     ttlMsMax = 0,
     owns = () => true,
+    tokenFloor,
   }: OnePartitionOptions = {}) {
     this.keyspace = new Keyspace(new CommittedState(16), {
       leaseGuardPercent,
       ttlMsMax: () => ttlMsMax,
+      tokenFloor,
     });
     this.meta = new Keyspace(new CommittedState(16), { leaseGuardPercent });
     this.#owns = owns;
@@ -145,6 +149,7 @@ export class OnePartition {
     for (const keyspace of [this.keyspace, this.meta]) {
       if (keyspace.effectCount === 0) continue;
       this.#index += 1;
+      keyspace.recordSkippedTokens();
       keyspace.seal(this.#index);
       keyspace.commit(this.#index, keyspace.nowMs);
     }

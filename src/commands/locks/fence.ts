@@ -48,12 +48,15 @@ export const kfence: Command = {
   },
 };
 
+/** Five seconds of the clock. Beyond that, a node warns that its tokens are ahead. */
+const tokenLeadMax = 1_250_000;
+
 /** Makes KFENCE reject all tokens so far in these databases, which have just been flushed. */
 export function fenceEarlierTokens(context: KeyContext, databases: readonly number[]): void {
   const { keyspace } = context;
-  // A resource's lock may be in another partition. Without the clock, that one counts on its own,
-  // so a floor from here could reject its new tokens for good.
-  if (!keyspace.tokensFollowClock && !ownsAllKeys(context)) return;
+  // A resource's lock may be in another partition. Without the clock, or ahead of it, each one
+  // counts on its own, so a floor from here could reject the other's new tokens for good.
+  if (keyspace.tokenLead > tokenLeadMax && !ownsAllKeys(context)) return;
   const floor = `${keyspace.nextToken}`;
   // A new server without the clock has no earlier token, and still counts from 1.
   if (floor === '1') return;

@@ -1,4 +1,5 @@
 import { expect, test } from 'vitest';
+import { tokenFloorAt } from '../../../src/recovery/clock-tokens.ts';
 import { encodeReply } from '../../../src/resp/reply.ts';
 import { OnePartition } from '../one-partition.ts';
 
@@ -68,4 +69,19 @@ test('a flush rejects no token of another partition that counts without the cloc
   lock(partition, 'first');
   ask(partition, 'FLUSHDB');
   expect(ask(partition, 'KFENCE disk 1')).toBe(':1');
+});
+
+test.each([
+  { clock: 'is a minute behind the tokens', lostMs: 60_000, reply: ':1' },
+  { clock: 'shows 1970', lostMs: Date.UTC(2027, 0), reply: ':1' },
+  { clock: 'is a second behind the tokens', lostMs: 1_000, reply: ':0' },
+])('a flush of several partitions, if the clock $clock', ({ lostMs, reply }) => {
+  let wallMs = Date.UTC(2027, 0);
+  const tokenFloor = () => tokenFloorAt(wallMs);
+  const partition = new OnePartition({ owns: (keys) => keys.length < 2, tokenFloor });
+  // Another partition that has had fewer grants would issue this token after the flush.
+  const token = lock(partition, 'first');
+  wallMs -= lostMs;
+  ask(partition, 'FLUSHDB');
+  expect(ask(partition, `KFENCE disk ${token}`)).toBe(reply);
 });
