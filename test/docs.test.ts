@@ -17,7 +17,7 @@ const folders = [
   'test',
   'test/bench',
   'compat',
-  'examples',
+  ...['python', 'go', 'java', 'dotnet'].map((language) => `clients/${language}`),
 ];
 const pages = new Map(
   folders
@@ -94,7 +94,7 @@ function missingPaths(texts: ReadonlyMap<string, string>): readonly string[] {
 }
 
 function isMissing(word: string): boolean {
-  const isFromRoot = /^(src|test|compat|examples|docs|deploy|dashboard|bin|\.ci)\//.test(word);
+  const isFromRoot = /^(src|test|compat|clients|docs|deploy|dashboard|bin|\.ci)\//.test(word);
   if (!isFromRoot && !word.endsWith('.ts')) return false;
   const name = word.replaceAll('.', '\\.').replaceAll('*', '[^/]*');
   const pattern = new RegExp(`${isFromRoot ? '^' : '(^|/)'}${name}$`);

@@ -37,6 +37,21 @@ jobs:
       - uses: mamba-org/setup-micromamba@v3
         with:
           init-shell: none
+      # Debian 12's Python, Java and Maven are too old for the packages in `clients`.
+      - run: |
+          micromamba create --yes --quiet -p /opt/python -c conda-forge python=3.15 pip
+          ln -s /opt/python/bin/python3 /usr/local/bin/python3
+      - uses: actions/setup-java@v5
+        with:
+          distribution: temurin
+          java-version: 25
+      - uses: stCarolas/setup-maven@v5
+        with:
+          maven-version: 3.10.3
+      - uses: actions/setup-go@v6
+        with:
+          go-version: stable
+          cache: false
       - run: .ci/run
         env:
           # The budget has figures only for the versions that we have measured.

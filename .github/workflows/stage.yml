@@ -31,7 +31,7 @@ jobs:
       - uses: mamba-org/setup-micromamba@v3
         with:
           init-shell: none
-      # Debian 12's Python, Java and Maven are too old for the lock files.
+      # Debian 12's Python, Java and Maven are too old for the packages in `clients`.
       - run: |
           micromamba create --yes --quiet -p /opt/python -c conda-forge python=3.15 pip
           ln -s /opt/python/bin/python3 /usr/local/bin/python3
@@ -46,7 +46,9 @@ jobs:
       - if: contains(fromJSON('["compat", "timing"]'), inputs.stage)
         uses: actions/setup-dotnet@v5
         with:
-          dotnet-version: 8.0.x
+          dotnet-version: |
+            8.0.x
+            10.0.x
       - if: contains(fromJSON('["compat", "timing", "porcupine"]'), inputs.stage)
         uses: actions/setup-go@v6
         with:

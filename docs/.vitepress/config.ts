@@ -17,7 +17,12 @@ export default defineConfig({
   description: 'A lock server that speaks the Redis protocol and gives every lock a fencing token',
   base: `${process.env.DOCS_BASE ?? ''}/`,
   srcDir: root,
-  srcExclude: ['!(docs|compat|examples|test)/*.md', '!(docs|test)/*/**', 'test/!(bench)/**/*.md'],
+  srcExclude: [
+    '!(docs|compat|test)/*.md',
+    '!(docs|test|clients)/*/**',
+    'test/!(bench)/**/*.md',
+    'clients/*/*/**',
+  ],
   rewrites: { 'README.md': 'index.md' },
   // `checkLinks` replaces this check, which ignores anchors and links to files other than pages.
   ignoreDeadLinks: true,

@@ -18,7 +18,7 @@ export interface Program {
 
 /** Returns the one code block of a page of the manual that contains `text`. */
 export function exampleWith(page: string, text: string): string {
-  const markdown = readFileSync(new URL(`../../../docs/${page}`, import.meta.url), 'utf8');
+  const markdown = readFileSync(new URL(`../../docs/${page}`, import.meta.url), 'utf8');
   const blocks = Array.from(markdown.matchAll(/^```\w*\n(.*?)^```$/gms), ([, code = '']) => code);
   const [block, ...others] = blocks.filter((code) => code.includes(text));
   if (block !== undefined && others.length === 0) return block;

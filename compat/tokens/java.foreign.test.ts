@@ -1,5 +1,5 @@
 import { describe, expect, test } from 'vitest';
-import { buildJavaDriver, redisson3ClasspathFile } from '../../java/java-client.ts';
+import { buildJavaDriver, redisson3ClasspathFile } from '../java/java-client.ts';
 import { fencedLock, jedis, redisson, registry, shedLock } from './java-programs.ts';
 import { describeTokens, grantReply, useStage } from './token-suite.ts';
 import { altered, type Program } from './worker.ts';

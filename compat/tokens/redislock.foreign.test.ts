@@ -1,11 +1,11 @@
 import { execFileSync } from 'node:child_process';
 import { fileURLToPath } from 'node:url';
 import { describe, expect, test } from 'vitest';
-import { findFailure, lacks } from '../../../test/harness/requirements.ts';
+import { findFailure, lacks } from '../../test/harness/requirements.ts';
 import { describeTokens, useStage } from './token-suite.ts';
 import { altered, exampleWith, type Program } from './worker.ts';
 
-const goModule = fileURLToPath(new URL('../../go', import.meta.url));
+const goModule = fileURLToPath(new URL('../go', import.meta.url));
 
 const program: Program = {
   fileName: 'example.go',

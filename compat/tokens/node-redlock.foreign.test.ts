@@ -2,7 +2,7 @@ import { describe } from 'vitest';
 import { describeTokens } from './token-suite.ts';
 import { altered, exampleWith, type Program } from './worker.ts';
 
-const packages = new URL('../../package.json', import.meta.url);
+const packages = new URL('../package.json', import.meta.url);
 
 const program: Program = {
   fileName: 'example.cjs',

@@ -1,4 +1,4 @@
-import { classpathFile, javaArgs } from '../../java/java-client.ts';
+import { classpathFile, javaArgs } from '../java/java-client.ts';
 import { exampleWith, type Program } from './worker.ts';
 
 /* The programs around the manual's examples in Java. Each job runs in a thread of its own. */

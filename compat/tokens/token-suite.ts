@@ -1,6 +1,6 @@
 import { afterAll, afterEach, beforeAll, expect, onTestFinished, test } from 'vitest';
-import { Connection } from '../../../test/harness/connection.ts';
-import { type ServerProcess, startServer } from '../../../test/harness/server-process.ts';
+import { Connection } from '../../test/harness/connection.ts';
+import { type ServerProcess, startServer } from '../../test/harness/server-process.ts';
 import { type Delay, DelayingProxy } from './delaying-proxy.ts';
 import { type Program, Worker } from './worker.ts';
 

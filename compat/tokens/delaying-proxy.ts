@@ -1,7 +1,7 @@
 import { once } from 'node:events';
 import { connect, createServer, type Socket } from 'node:net';
-import { addressOf } from '../../../src/server/listener.ts';
-import { RequestReader } from '../../harness/request-reader.ts';
+import { addressOf } from '../../src/server/listener.ts';
+import { RequestReader } from '../harness/request-reader.ts';
 
 export interface Delay {
   readonly key: string;
