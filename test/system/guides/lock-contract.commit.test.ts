@@ -1,5 +1,5 @@
 import { Redis } from 'ioredis';
-import { afterAll, beforeAll, expect, onTestFinished, test } from 'vitest';
+import { afterAll, beforeAll, expect, onTestFinished, test, vi } from 'vitest';
 import { contractClientOn } from '../../harness/contract-client.ts';
 import { elapse } from '../../harness/elapse.ts';
 import { NodeGroup } from '../../harness/node-group.ts';
@@ -42,6 +42,24 @@ test('a link that is too slow for the time to live ends the call as an outage', 
   const outcome = locks.using('b', { ttlMs: 1_000, waitMs: 100 }, () => 1);
   await expect(outcome).rejects.toMatchObject({ code: 'outage' });
   expect(await group.ask(nodeId, 'EXISTS', 'b')).toBe(0);
+});
+
+test('it adds NOTIFY only while it has a subscription', async () => {
+  const redis = new Redis({ port: group.portOf(nodeId) });
+  const subscriber = redis.duplicate({ lazyConnect: true });
+  onTestFinished(() => [redis, subscriber].forEach((each) => void each.disconnect()));
+  const call = vi.spyOn(redis, 'call');
+  const locks = await contractClientOn(redis, subscriber);
+  const notifies = async () => {
+    call.mockClear();
+    await locks.using('d', {}, () => 1);
+    return call.mock.calls.flat().includes('NOTIFY');
+  };
+  expect(await notifies()).toBe(false);
+  await subscriber.connect();
+  await expect.poll(notifies, { timeout: 20_000 }).toBe(true);
+  subscriber.disconnect();
+  await expect.poll(notifies, { timeout: 20_000 }).toBe(false);
 });
 
 test('its jobs take turns while the leader is killed', async () => {
