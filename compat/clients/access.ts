@@ -16,6 +16,8 @@ export class Access {
       'user default on nopass ~* &* +@all',
       'user app on >secret ~app:* &* +@lock',
       'user smallest on >secret ~app:* +klock +kextend +kunlock',
+      // StackExchange.Redis can't connect without these two commands.
+      'user smallest-csharp on >secret ~app:* +klock +kextend +kunlock +echo +ping',
     ];
     writeFileSync(users, `${lines.join('\n')}\n`, { mode: 0o600 });
     this.args = [

@@ -375,7 +375,8 @@ describe.each(forms)('the errors in $title', (form) => {
 
   test('spare a user who may only acquire, extend and release', async () => {
     const node = await Node.start(form);
-    const driver = await node.open({ user: 'smallest', name: '' });
+    const user = form.form === 'csharp' ? 'smallest-csharp' : 'smallest';
+    const driver = await node.open({ user, name: '' });
     const first = driver.hold('app:job', short);
     await first.token;
     const second = driver.hold('app:job', short);
