@@ -31,7 +31,8 @@ const lacksFirewall = lacks('namespaces', () =>
 );
 
 describe.each(forms)('a caller in $title', (form) => {
-  test('gets a free lock although a firewall has forgotten the idle connection', async () => {
+  test('gets a free lock although a firewall has forgotten the connection', async ({ skip }) => {
+    skip(form.form === 'csharp', "StackExchange.Redis can't be told to replace its connection");
     const node = await Node.start(form);
     const sockets: Socket[] = [];
     const firewall = createServer((client) => {

@@ -144,6 +144,8 @@ internal sealed partial class Sender(IDatabase database)
         null => false,
         AuthenticationException or RedisConnectionException { FailureType: ConnectionFailureType.AuthenticationFailure } => true,
         AggregateException all => all.InnerExceptions.All(IsRejection),
+        // With TLS 1.3, the server rejects a client's certificate after the handshake, and .NET has no public type for OpenSSL's alert.
+        { InnerException: null } => CertificateAlert.IsMatch(failure.Message),
         _ => IsRejection(failure.InnerException),
     };
 
@@ -158,6 +160,9 @@ internal sealed partial class Sender(IDatabase database)
 
     [GeneratedRegex("^(CLUSTERDOWN|LOADING|UNCERTAIN|LATE|ERR max number of clients|TRYAGAIN(?! the server has recovered))")]
     private static partial Regex TemporaryReply { get; }
+
+    [GeneratedRegex("SSL routines:.* alert (.*certificate|unknown ca)")]
+    private static partial Regex CertificateAlert { get; }
 
     private sealed record Copy(IServer? Node, double SentMs, Task<(RedisResult? Reply, Exception? Failure)> Result);
 }
