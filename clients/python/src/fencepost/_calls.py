@@ -134,7 +134,7 @@ class Call(Routine):
     loss: LockLostError | None = None
     last_command: Command | None = None
     confirmed_at = granted_at = 0.0
-    is_woken = False
+    is_woken = is_cancelled = False
     is_held = False  # The job has returned while its lease was trusted.
 
     def __init__(self, engine: Engine, terms: Terms, hook: Hook | None) -> None:

@@ -72,6 +72,7 @@ class Rank(IntEnum):
     EXTENSION = 0
     RELEASE = 1
     OTHER = 2
+    PLACE = 3  # keeps a place in a queue alive, and shares the connections of OTHER
 
 
 class Command:
@@ -98,7 +99,7 @@ class Engine(ABC):
         self._timers: list[tuple[float, int, Routine]] = []
         self._ids, self._alarm_at, self._heard_at = count(), math.inf, 0.0
         self._queues = [deque[Command]() for _ in Rank]
-        self._in_flight: list[dict[int, float]] = [{} for _ in Rank]  # the oldest first
+        self._in_flight: list[dict[int, float]] = [{}, {}, {}]  # by rank, the oldest first
         self._login_failure: BaseException | None = None
         self._login_due_at = 0.0
         # With TLS, a new connection costs redis-py tens of milliseconds of CPU time. So a burst
@@ -267,7 +268,8 @@ class Engine(ABC):
             while copies and copies[oldest := next(iter(copies))] + OUTAGE_SECONDS <= time:
                 del copies[oldest]
         limits = (self._connections_max, self._window, min(self._window, self._connections_max / 2))
-        for queue, copies, limit in zip(self._queues, self._in_flight, limits, strict=True):
+        for rank, queue in enumerate(self._queues):
+            copies, limit = self._in_flight[min(rank, Rank.OTHER)], limits[min(rank, Rank.OTHER)]
             while queue and len(copies) < max(1, int(limit)) and self._has_free_connection():
                 command = queue.popleft()
                 if command.is_queued and not (command.is_abandoned or command.is_answered):
@@ -280,7 +282,8 @@ class Engine(ABC):
         copy_id, sent_at = next(self._ids), now()
         command.is_queued, command.is_sent, command.due_at = False, True, sent_at + _COPY_SECONDS
         command.copies.append(sent_at)
-        self._in_flight[command.rank][copy_id] = sent_at
+        in_flight = self._in_flight[min(command.rank, Rank.OTHER)]
+        in_flight[copy_id] = sent_at
 
         def execute() -> Any:
             target = self.client
@@ -291,7 +294,7 @@ class Engine(ABC):
             return target.execute_command(*command.words)
 
         def receive(reply: Any, failure: BaseException | None) -> None:
-            self._in_flight[command.rank].pop(copy_id, None)
+            in_flight.pop(copy_id, None)
             command.copies.remove(sent_at)
             if failure is None:
                 self._heard_at, self._login_failure = now(), None

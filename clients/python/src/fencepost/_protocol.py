@@ -15,6 +15,7 @@ from typing import Any
 from fencepost._calls import Call, Holder
 from fencepost._engine import OUTAGE_SECONDS, Command, Engine, Rank, Routine, Steps, logger, now
 from fencepost._errors import (
+    LockCancelledError,
     LockError,
     LockOutageError,
     LockRefusedError,
@@ -35,7 +36,7 @@ def run_call(call: Call, listener: Listener) -> Steps[None]:
     except LockError as error:
         call.error = error
     finally:
-        listener.waiters.pop(call.owner, None)
+        listener.remove(call)
     call.decided.set()
     may_hold = call.last_command is not None
     if call.tokens:
@@ -57,22 +58,30 @@ def _acquire(call: Call, listener: Listener) -> Steps[None]:
     def should_stop() -> bool:
         if engine.is_closed:
             raise LocksClosedError
+        if call.is_cancelled:
+            raise LockCancelledError(f"the wait for {call.subject} was cancelled")
         return not call.leases
+
+    def should_replace() -> bool:
+        is_outdated = call.is_woken or now() >= wait_end
+        return should_stop() or (command.rank is Rank.PLACE and is_outdated and not command.is_sent)
 
     # A finalizer's release may still be in flight, and would make a single try fail.
     while any(map(engine.releasing.get, terms.names)) and now() < call.began_at + BRIEF_SECONDS:
         yield now() + 0.005
     while not should_stop():
-        call.is_woken, time = False, now()
+        # If connections are scarce, a call whose turn may have come passes those behind it.
+        time, is_behind = now(), ticket != "0" and not call.is_woken and listener.is_behind(call)
+        rank, call.is_woken = Rank.PLACE if is_behind and time < wait_end else Rank.OTHER, False
         queue = ("QUEUE", ticket, *listener.notify_words) if time < wait_end else ()
         words = (*_address("LOCK", call), _to_ms(terms.ttl), *terms.mode, *queue)
-        command = call.last_command = Command(call, Rank.OTHER, terms.names[0], *words)
+        command = call.last_command = Command(call, rank, terms.names[0], *words)
         if queue:
-            listener.waiters[call.owner] = call
+            listener.add(call)
         until = (time if wait_end == math.inf else max(time, wait_end)) + OUTAGE_SECONDS
         try:
-            if not (yield from engine.ask([command], until, should_stop)):
-                return
+            if not (yield from engine.ask([command], until, should_replace)):
+                continue
         except LockOutageError as outage:
             if wait_end < math.inf:
                 raise
@@ -178,7 +187,8 @@ class Listener(Routine):
     def __init__(self, engine: Engine, close: Callable[[Any], Any]) -> None:
         super().__init__(engine)
         self.context = Context()  # It serves all callers.
-        self.waiters: dict[str, Call] = {}
+        self._waiters: dict[str, Call] = {}
+        self._lines: dict[tuple[str, ...], dict[Call, None]] = {}  # by names, the oldest first
         self._channel, self._close = f"__fencepost__:wake:{uuid.uuid4()}", close
         self._is_subscribed = False
         self._needed_at = self._heard_at = self._retry_at = 0.0
@@ -186,6 +196,23 @@ class Listener(Routine):
     @property
     def notify_words(self) -> tuple[str, ...]:
         return ("NOTIFY", self._channel) if self._is_subscribed else ()
+
+    def add(self, call: Call) -> None:
+        self._waiters[call.owner] = call
+        self._lines.setdefault(call.terms.names, {})[call] = None
+
+    def remove(self, call: Call) -> None:
+        if self._waiters.pop(call.owner, None):
+            was_first, line = not self.is_behind(call), self._lines[call.terms.names]
+            del line[call]
+            if not line:
+                del self._lines[call.terms.names]
+            elif was_first and not self._is_subscribed:
+                self._wake(next(iter(line)).owner)
+
+    def is_behind(self, call: Call) -> bool:
+        """Returns whether an older call of this process waits for the same locks."""
+        return next(iter(self._lines[call.terms.names])) is not call
 
     def start(self) -> bool:
         """Returns whether this has begun a new subscription."""
@@ -236,7 +263,7 @@ class Listener(Routine):
                 self._wake(_to_text(message["data"]))
 
     def _is_needed(self) -> bool:
-        is_in_use = bool(self.waiters) or now() < self._needed_at + self._LINGER_SECONDS
+        is_in_use = bool(self._waiters) or now() < self._needed_at + self._LINGER_SECONDS
         return is_in_use and not (self.is_stopped or self.engine.is_closed)
 
     def _perform(self, operation: Callable[[], Any]) -> Steps[Any]:
@@ -262,7 +289,7 @@ class Listener(Routine):
             self._wake("")
 
     def _wake(self, owner: str) -> None:
-        for call in [self.waiters.get(owner)] if owner else self.waiters.values():
+        for call in [self._waiters.get(owner)] if owner else self._waiters.values():
             if call:
                 call.is_woken = True
                 self.engine.wake(call)

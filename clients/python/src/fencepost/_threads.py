@@ -17,10 +17,10 @@ from collections.abc import Callable, Generator
 from contextlib import AbstractContextManager, contextmanager, suppress
 from contextvars import Context
 from functools import partial
-from typing import Any, Self, Unpack
+from typing import Any, Self, Unpack, cast
 
-from fencepost._calls import Holder, Hook, Names, Options, Terms
-from fencepost._engine import Callback, Client, Engine, Routine, now
+from fencepost._calls import Call, Holder, Hook, Names, Options, Terms
+from fencepost._engine import Callback, Client, Engine, Routine, Steps, now
 from fencepost._errors import LockCancelledError, LocksClosedError, NestedLockError
 from fencepost._lease import BaseLease
 from fencepost._protocol import (
@@ -61,11 +61,11 @@ class Lease(BaseLease):
                     f"this thread already holds {call.subject}, and would wait for itself; "
                     "pass reentrant=True to share an exclusive lease, or one of the same mode"
                 )
-            if not (cancel and cancel.is_set()):
-                self._start()
-                call.decided.wait(math.inf, cancel.is_set if cancel else None)
-            if cancel and cancel.is_set():
-                raise LockCancelledError(f"the wait for {call.subject} was cancelled")
+            call.is_cancelled = cancel is not None and cancel.is_set()
+            self._start()
+            if cancel:
+                call.engine.post(partial(cast(_ThreadEngine, call.engine).watch, call, cancel))
+            call.decided.wait(math.inf)
             _require_result(call.engine, call.decided)
 
     def _release(self, seconds: float) -> None:
@@ -217,7 +217,7 @@ class _Latch:
         while not self._is_set and self._engine.is_alive and not (should_stop and should_stop()):
             if (left := end - now()) <= 0:
                 break
-            if self._gate.acquire(timeout=min(left, 0.1 if should_stop else 1)):
+            if self._gate.acquire(timeout=min(left, 1 if should_stop else 5)):
                 self._gate.release()  # for the next waiter
         return self._is_set
 
@@ -243,6 +243,7 @@ class _ThreadEngine(Engine):
             raise RuntimeError("Locks needs gevent to patch threads too; call monkey.patch_all()")
         super().__init__(client)
         self.listener = Listener(self, lambda pubsub: pubsub.close())
+        self._cancels: dict[Call, threading.Event] = {}
         self._mutex = threading.Lock()
         self._actions = deque[Callable[[], object]]()
         # SimpleQueue.put is safe in a finalizer. None asks a worker to look for actions.
@@ -286,6 +287,23 @@ class _ThreadEngine(Engine):
 
     def guard(self, routine: Routine) -> None:
         """Does nothing, because `_wait_for_all_releases` covers all routines."""
+
+    def watch(self, call: Call, cancel: threading.Event) -> None:
+        """An event has no callbacks, and thousands of polling callers would starve the workers."""
+
+        def poll() -> Steps[None]:
+            while self._cancels:
+                yield now() + 0.1
+                for call, cancel in list(self._cancels.items()):
+                    if call.decided.is_set() or not call.leases:
+                        del self._cancels[call]
+                    elif cancel.is_set():
+                        call.is_cancelled = True
+                        self.wake(call)
+
+        if not self._cancels:
+            self.start(Routine(self), poll())
+        self._cancels[call] = cancel
 
     def wait_for_releases(self) -> None:
         if self.is_ours and not _is_in_finalizer():
