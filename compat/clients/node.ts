@@ -96,10 +96,11 @@ export class Node {
     await expect.poll(() => this.ask('EVAL', script, '1', 'app:job')).toBe(count);
   }
 
-  async expectClean(): Promise<void> {
+  async expectClean(seriousKinds: readonly string[] = []): Promise<void> {
     // The release of a cancelled call goes on in the background.
     await expect.poll(() => this.ask('KEYS', '*')).toEqual([]);
-    expect(findingsIn(await this.ask('KDOCTOR')).filter(({ isSerious }) => isSerious)).toEqual([]);
+    const findings = findingsIn(await this.ask('KDOCTOR')).filter(({ isSerious }) => isSerious);
+    expect(findings).toMatchObject(seriousKinds.map((kind) => ({ kind })));
     expect(this.#drivers.map(({ errors }) => errors).join('')).not.toMatch(
       /Traceback|panic|Exception/,
     );
