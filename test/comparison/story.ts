@@ -80,8 +80,15 @@ export abstract class Story<Style extends { readonly name: string }> {
     const healthyIds = network.ids.filter((id) => id !== delay.nodeId && id !== delay.lostLeaderId);
     const nodeId = healthyIds.length > 0 ? network.timeline.prng.pick(healthyIds) : delay.nodeId;
     const wire = new Wire(network, nodeId);
+    const sentMs = network.timeline.nowMs;
     const answer = await this.send(wire, commands);
     wire.close();
+    // The leader has failed while the commands were on their way.
+    const hasMetFailover = delay.kind === 'slow failover' && sentMs < delay.startMs;
+    if (hasMetFailover && isError(answer, 'LATE') && this.mayBeOverdue(sentMs)) {
+      this.count('commands that a slow failover has dropped, and that were repeated');
+      return await this.insist(commands);
+    }
     if (answer instanceof Error) {
       const kind = isError(answer, 'LATE') ? 'early LATE' : 'wrong reply';
       this.report(kind, `a healthy node replies ${answer.message}`);
