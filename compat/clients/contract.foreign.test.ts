@@ -49,6 +49,8 @@ describe.each(forms)('a waiter in $title', (form) => {
     await node.take('app:job');
     (await node.open()).hold('app:job', long);
     await node.untilWaiting(1);
+    // The server asks for faster repetitions while the holder's lease is young.
+    await delay(8_000);
     const count = async () =>
       Number(/total_commands_processed:(\d+)/.exec(String(await node.ask('INFO', 'stats')))?.[1]);
     const [before, sinceMs] = [await count(), performance.now()];
@@ -369,7 +371,8 @@ describe.each(forms)('the errors in $title', (form) => {
   });
 
   test("of a wrong password for Sentinel don't become an outage", async ({ skip }) => {
-    skip(ignoresLogin);
+    // Jedis already fails when the application builds its client.
+    skip(ignoresLogin || form.form === 'java');
     const node = await Node.start(form);
     const driver = await node.open({ mode: 'sentinel', password: 'wrong' });
     // The server delays its reply further each time.
