@@ -88,8 +88,8 @@ describe.each(forms)('the locks in $title', (form) => {
     expect((await hung.write())?.isLost ?? (await hung.lost)).toBe(true);
     expect(await hung.end('finish')).toBe('lost');
     await node.free('app:job');
-    // The job has overlapped with its successor, and the TypeScript client lets the doctor know.
-    await node.expectClean(form.form === 'typescript' ? ['late-holder'] : []);
+    // The job has overlapped with its successor, and its release lets the doctor know.
+    await node.expectClean(['typescript', 'java'].includes(form.form) ? ['late-holder'] : []);
   });
 
   test('have an owner with the host, the process and the label', async () => {
