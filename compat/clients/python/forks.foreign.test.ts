@@ -1,5 +1,5 @@
 import { join } from 'node:path';
-import { describe, expect, onTestFinished, test } from 'vitest';
+import { describe, expect, onTestFailed, onTestFinished, test } from 'vitest';
 import { askOnce } from '../../../test/harness/connection.ts';
 import { findFreePort } from '../../../test/harness/free-port.ts';
 import { RunningProcess } from '../../../test/harness/running-process.ts';
@@ -50,6 +50,7 @@ describe.skipIf(python === '')('the package for Python', { timeout: 180_000 }, (
         command: [join(python, '..', program), ...args, address],
         env: { ...env, LOCK_PORT: String(port), PATCH_FIRST: patchFirst },
       });
+      onTestFailed(() => console.log(web.output));
       onTestFinished(async () => void (await web.end('SIGTERM')));
       const get = async (name: string) =>
         (await (await fetch(`http://${address}/${name}`)).json()) as Attempt;

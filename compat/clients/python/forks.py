@@ -7,6 +7,7 @@ if sys.argv[3] != "nothing":
 
     monkey.patch_all(thread=sys.argv[3] == "everything")
 
+import io
 import os
 import threading
 import traceback
@@ -104,10 +105,13 @@ def run_job(name):
 
 
 def exit_after(function):
+    # Under gevent, any thread that was starting during the fork prints a KeyError in the child.
+    errors, sys.stderr = sys.stderr, io.StringIO()
     try:
         function()
         os._exit(0)
     except BaseException:
+        sys.stderr = errors
         traceback.print_exc()
         os._exit(1)
 

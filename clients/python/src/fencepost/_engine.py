@@ -151,7 +151,7 @@ class Engine(ABC):
         if self._timers and self._timers[0][0] < self._alarm_at:
             # A suspension stops timers, so the clock is read at least once a second.
             self._alarm_at = min(self._timers[0][0], (time := now()) + 1)
-            self.set_alarm(max(0, self._alarm_at - time))
+            self.set_alarm(max(0.005, self._alarm_at - time))  # so that timers share an alarm
 
     def start(self, routine: Routine, steps: Steps[None]) -> None:
         routine.steps = steps
@@ -210,7 +210,11 @@ class Engine(ABC):
             # The context holds the caller's earlier leases, whose calls have contexts too.
             routine.context = Context()
             routine.finished.set()
-        elif wake_at < routine.wake_at:  # An earlier timer does no harm.
+        else:
+            self._wake_by(routine, wake_at)
+
+    def _wake_by(self, routine: Routine, wake_at: float) -> None:
+        if wake_at < routine.wake_at:  # An earlier timer does no harm.
             routine.wake_at = wake_at
             heappush(self._timers, (wake_at, next(self._ids), routine))
 
@@ -225,7 +229,9 @@ class Engine(ABC):
                 f"{subject} got no reply: {describe_silence(failure)}"
             ) from failure
         if time >= command.due_at:
-            command.due_at = time + _COPY_SECONDS
+            # Thousands of places may wait for a connection, and `_send` sets their next timer.
+            is_idle = command.rank is Rank.PLACE and not command.is_sent
+            command.due_at = time + (2 if is_idle else _COPY_SECONDS)
             copy_count = sum(time < each + OUTAGE_SECONDS for each in command.copies)
             if command.failure and not copy_count:  # It has already waited for its turn.
                 command.is_queued = True
@@ -282,6 +288,7 @@ class Engine(ABC):
         copy_id, sent_at = next(self._ids), now()
         command.is_queued, command.is_sent, command.due_at = False, True, sent_at + _COPY_SECONDS
         command.copies.append(sent_at)
+        self._wake_by(command.routine, command.due_at)
         in_flight = self._in_flight[min(command.rank, Rank.OTHER)]
         in_flight[copy_id] = sent_at
 

@@ -8,13 +8,12 @@ import atexit
 import inspect
 import math
 import os
-import queue
 import sys
 import threading
 import weakref
 from collections import deque
 from collections.abc import Callable, Generator
-from contextlib import AbstractContextManager, contextmanager, suppress
+from contextlib import AbstractContextManager, closing, contextmanager, suppress
 from contextvars import Context
 from functools import partial
 from typing import Any, Self, Unpack, cast
@@ -22,6 +21,7 @@ from typing import Any, Self, Unpack, cast
 from fencepost._calls import Call, Holder, Hook, Names, Options, Terms
 from fencepost._engine import Callback, Client, Engine, Routine, Steps, now
 from fencepost._errors import LockCancelledError, LocksClosedError, NestedLockError
+from fencepost._inbox import Bell, Inbox
 from fencepost._lease import BaseLease
 from fencepost._protocol import (
     BRIEF_SECONDS,
@@ -223,8 +223,13 @@ class _Latch:
 
 
 class _EngineThread(threading.Thread):
-    def __init__(self, target: Callable[[], None]) -> None:
-        super().__init__(target=target, name="fencepost", daemon=True, context=Context())
+    def __init__(self, work: Callable[[Bell], None]) -> None:
+        super().__init__(name="fencepost", daemon=True, context=Context())
+        self._work, self._bell = work, Bell()
+
+    def run(self) -> None:
+        with closing(self._bell):
+            self._work(self._bell)
 
 
 class _ThreadEngine(Engine):
@@ -246,9 +251,9 @@ class _ThreadEngine(Engine):
         self._cancels: dict[Call, threading.Event] = {}
         self._mutex = threading.Lock()
         self._actions = deque[Callable[[], object]]()
-        # SimpleQueue.put is safe in a finalizer. None asks a worker to look for actions.
-        self._jobs = queue.SimpleQueue[Callable[[], object] | None]()
-        self._alarms = queue.SimpleQueue[float]()
+        # None asks a worker to look for actions.
+        self._jobs = Inbox[Callable[[], object] | None]()
+        self._alarms = Inbox[float]()
         self._new_jobs: list[Callable[[], object]] = []
         self._worker_count, self._job_count, self._has_ended = 1, 0, False
         _EngineThread(self._work).start()
@@ -309,11 +314,12 @@ class _ThreadEngine(Engine):
         if self.is_ours and not _is_in_finalizer():
             settle(self).finished.wait(RELEASE_SECONDS + 1)
 
-    def _work(self) -> None:
+    def _work(self, bell: Bell) -> None:
         while not self._has_ended:
             try:
-                job = self._jobs.get(timeout=self._IDLE_SECONDS)
-            except queue.Empty:
+                job = self._jobs.get(bell, self._IDLE_SECONDS)
+            except TimeoutError:
+                self._stay_out_of_child()
                 with self._mutex:
                     if self._worker_count > self._job_count + 1:
                         self._worker_count -= 1
@@ -335,7 +341,7 @@ class _ThreadEngine(Engine):
                 self.handle(self._actions.popleft())
             jobs, self._new_jobs = self._new_jobs, []
             self._job_count += len(jobs) - has_finished_job
-            with suppress(RuntimeError):  # If no thread can start, the jobs wait for a worker.
+            with suppress(RuntimeError, OSError):  # The jobs then wait for a worker.
                 while self._worker_count <= self._job_count:
                     _EngineThread(self._work).start()
                     self._worker_count += 1
@@ -346,12 +352,12 @@ class _ThreadEngine(Engine):
             self._jobs.put(job)
         return jobs[0] if jobs else None
 
-    def _keep_time(self) -> None:
+    def _keep_time(self, bell: Bell) -> None:
         seconds = None
         while not self._has_ended:
             try:
-                seconds = self._alarms.get(timeout=seconds)
-            except queue.Empty:
+                seconds = self._alarms.get(bell, seconds)
+            except TimeoutError:
                 seconds = None
                 self.post(self.tick)
 
