@@ -79,12 +79,7 @@ export const plantedMutants: readonly Mutant[] = [
     from: 'return Promise.resolve(wasHeld);',
     to: ';',
   }),
-  // A wait is repeated after a fault, when it is too late or too soon for that.
-  planted('cancelled-wait-repeated', 'a cancelled caller asks once more after its release', {
-    file: acquisition,
-    from: 'for (;;) {\n            this.throwIfCancelled();',
-    to: 'for (;;) {',
-  }),
+  // A wait ends in an outage.
   planted('outage-looks-busy', 'a wait that runs out is refused without asking a leader', {
     file: acquisition,
     from: 'if (this.#isWaiting && hasTimedOut)',
@@ -93,9 +88,9 @@ export const plantedMutants: readonly Mutant[] = [
   }),
   // A clean-up works only with the default settings.
   planted('clean-up-without-prefix', 'the release of a caller that gave up lacks the prefix', {
-    file: nodes,
-    from: 'addPrefix(words, this.#prefix)',
-    to: "addPrefix(words, options.isRelease && options.trace?.links.length ? '' : this.#prefix)",
+    file: 'src/client/routing/request.ts',
+    from: 'host.addPrefix(words)',
+    to: 'options.isRelease && options.trace?.links.length ? words : host.addPrefix(words)',
   }),
   planted('clean-up-of-generated-owners', 'a chosen owner that gives up sends no release', {
     file: lease,
@@ -249,6 +244,16 @@ export const clientMutants: readonly Mutant[] = [
     'a handover gives the lock to an owner that has ended',
     { file: 'src/commands/keys/strings.ts', from: 'hasEnded(context, key, value)', to: 'false' },
     "a receiver's command arrives after it has given up",
+  ),
+  scripted(
+    'cancelled-wait-repeated',
+    'a cancelled caller asks once more after its release',
+    {
+      file: acquisition,
+      from: 'for (;;) {\n            this.throwIfCancelled();',
+      to: 'for (;;) {',
+    },
+    'a chosen owner cancels its wait before it has read the grant',
   ),
   scripted(
     'first-call-releases',

@@ -22,6 +22,7 @@ export const clientStories = {
     acquireDuringRelease('held'),
   "an old acquisition gets the lock after a chosen owner's release has found it lost": () =>
     acquireDuringRelease('lost'),
+  'a chosen owner cancels its wait before it has read the grant': cancelChosen,
   'a reentrant call outlasts its caller': outlastCaller,
   'a task asks for a reentrant lock after its caller has left': enterLate,
 } as const;
@@ -163,6 +164,23 @@ function acquireDuringRelease(state: 'held' | 'lost'): Promise<void> {
     const wasHeld = await scene.finish(released);
     if (wasHeld !== (state === 'held')) throw new Error(`release() returns ${wasHeld}`);
     await watchFreeLock(scene, 10);
+  });
+}
+
+/** No final release protects a chosen owner from its own next acquisition. */
+function cancelChosen(): Promise<void> {
+  return play(async (scene, app, other) => {
+    const lock = await scene.run(other, (client) => client.acquire('job', { ttlMs }));
+    const aborter = new AbortController();
+    const options = { ttlMs, waitMs: delayMs, owner: `${app.name}:chosen`, signal: aborter.signal };
+    void scene.begin(app, (client) => client.acquire('job', options));
+    await scene.wait(100);
+    for (const each of scene.connectionsOf(app)) each.stall(300_000, 'replies');
+    await scene.run(other, () => lock.release());
+    await waitForGrant(scene, 100);
+    await scene.run(app, async () => aborter.abort());
+    await scene.wait(1_000);
+    await watchFreeLock(scene, 100);
   });
 }
 
