@@ -1,4 +1,4 @@
-import { FencepostError } from '../base/errors.ts';
+import { assert, FencepostError } from '../base/errors.ts';
 import { lastErrorsField } from '../base/last-error.ts';
 import type { Log } from '../base/log.ts';
 import { timing } from '../base/timing.ts';
@@ -122,6 +122,7 @@ export class Acceptance {
       const { id, raft } = partition;
       const verdicts = allAnswers.map((answer) => verdictOf(answer, partition));
       const acceptCount = 1 + answers.filter((it) => verdictOf(it, partition) === 'accepts').length;
+      assert(acceptCount <= 1 + this.#others.length, 'only voters accept, and each of them once');
       const isAhead = verdicts.includes('leads') || verdicts.includes('knows more');
       if (!raft.isOnlyVoter) raft.holdElections('only voter', false);
       else if (mayCount && !isAhead && 2 * acceptCount > 1 + this.#others.length) {

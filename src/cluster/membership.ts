@@ -1,3 +1,4 @@
+import { assert } from '../base/errors.ts';
 import type { Partition } from '../partition/partition.ts';
 import {
   type Configuration,
@@ -56,6 +57,9 @@ export function nextMembership(group: GroupView, members: readonly Member[]): Me
   const next = isMajorityReady
     ? { voters, learners }
     : onlyLearners(configuration, [...voters, ...learners]);
+  const mayVote = (id: ReplicaId): boolean => configuration.voters.includes(id) || isReady(id);
+  assert(next.voters.every(mayVote), 'a replica becomes a voter only once it is ready');
+  assert(!next.learners.some((id) => next.voters.includes(id)), 'no voter is also a learner');
   const isDone =
     equal(next.voters, configuration.voters) && equal(next.learners, configuration.learners);
   const candidates = parts.flatMap((part) => part.candidates);

@@ -1,3 +1,4 @@
+import { assert } from '../base/errors.ts';
 import type { Log } from '../base/log.ts';
 import { timing } from '../base/timing.ts';
 
@@ -45,6 +46,7 @@ export class Probation {
     const last = this.#losses.get(former.nodeId);
     const isRelapse = last !== undefined && nowMs - former.sinceMs < timing.leaderReturnMs;
     const waitMs = isRelapse ? Math.min(4 * last.waitMs, timing.steadyMsMax) : timing.steadyMs;
+    assert(!isRelapse || waitMs >= last.waitMs, 'a relapse never shortens the probation');
     this.#losses.set(former.nodeId, { atMs: nowMs, waitMs });
     // A single relapse may be a second restart.
     if (!isRelapse || last.waitMs === timing.steadyMs) return;

@@ -11,6 +11,11 @@ export const pollerMutants: readonly Mutant[] = [
     from: ' && !this.#maybePause(place)',
     to: '',
   }),
+  mutant('polled-locks-stay', 'the table of polled locks is never cleaned up', {
+    file: 'src/execution/pollers.ts',
+    from: 'lock.isQuietFor(quietMsMax, nowMs)',
+    to: 'false',
+  }),
   mutant('pollers-twice', 'pollers get two turns in a row', {
     file: 'src/execution/polled-lock.ts',
     from: ' || this.#servedMs === undefined',

@@ -108,6 +108,7 @@ export const generalInvariants = [
   'a silent connection keeps no lock from others',
   'a token that was written is not revoked',
   'the counts of waits return to zero',
+  'every table ends empty',
 
   ...queueInvariants,
 

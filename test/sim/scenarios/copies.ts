@@ -44,6 +44,7 @@ export async function runCopies(seed: number): Promise<void> {
   const loss = new Loss(cluster, prng, story);
   await loss.prepare();
   await loss.tell();
+  await cluster.finish();
 }
 
 class Loss {

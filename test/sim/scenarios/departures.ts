@@ -25,6 +25,7 @@ export async function runDepartures(seed: number): Promise<void> {
   for (let count = 0; count < 4; count += 1) await leaveBeforeToken(cluster, prng);
   await cancelWait(cluster, prng);
   await releaseEarlierJob(cluster, prng);
+  await cluster.finish();
 }
 
 interface Holder {

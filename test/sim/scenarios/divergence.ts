@@ -110,6 +110,7 @@ export async function runDivergence(seed: number): Promise<void> {
     healing,
   );
   await cluster.expect(wrong, ['SET', cluster.key, 'rival', 'NX'], 'null', exclusion);
+  await cluster.finish();
 }
 
 const progress = 'a diverged node still counts towards the majority';

@@ -36,4 +36,5 @@ export async function runFlushedFence(seed: number): Promise<void> {
       check(again === '0', 'KFENCE rejects the tokens from before a flush', () => again);
     }
   }
+  await cluster.finish();
 }

@@ -38,6 +38,7 @@ export async function runPollers(seed: number): Promise<void> {
     check(hasWorked, 'waiters and pollers both get a busy lock', () => JSON.stringify(side));
   }
   await cluster.expect(cluster.leader, ['GET', cluster.key], 'null', 'no lock is left behind');
+  await cluster.finish();
 }
 
 /** A poller asks too rarely to get a turn. The doctor reports that later than a short seed ends. */
@@ -49,6 +50,7 @@ export async function runRarePoller(seed: number): Promise<void> {
     start(cluster, prng, { intervalMs, endMs, jobCount: 0 });
   }
   await cluster.wait(starvationMs);
+  await cluster.finish();
 }
 
 function start({ world, nodes, key }: QuietCluster, prng: Prng, worker: Worker): void {

@@ -70,6 +70,14 @@ export class QuietCluster {
     return advance(this.world, ms, []);
   }
 
+  /** Ends a scenario. The slowest clean-up forgets its entries after two minutes. */
+  async finish(): Promise<void> {
+    const findLeftovers = (): readonly string[] => this.nodes.flatMap(leftoversOf);
+    for (let ms = 0; ms < 130_000 && findLeftovers().length > 0; ms += 1_000)
+      await this.wait(1_000);
+    check(findLeftovers().length === 0, 'every table ends empty', () => findLeftovers().join());
+  }
+
   crash(node: SimNode, losesPower = false): void {
     node.crash(losesPower);
     this.world.nodeDied(node.nodeId);
@@ -92,6 +100,22 @@ export class QuietCluster {
     const reply = await this.ask(node, args);
     check(reply?.kind === kind, invariant, () => `${args.join(' ')}: ${JSON.stringify(reply)}`);
   }
+}
+
+/** Names the tables of a node that serve only pending calls, and still have entries. */
+function leftoversOf({ nodeId, process }: SimNode): readonly string[] {
+  if (process?.router === undefined) return [];
+  const { partitions, waits } = process.router;
+  const tables = partitions.data.map(({ queue, places, pollers, policies }) => ({
+    waits: queue.size + waits.room.count,
+    queues: queue.keyCount,
+    places: places.size + partitions.placeRoom.count + partitions.placeRoom.bytes,
+    listeners: places.listenerCount,
+    'polled locks': Number(!pollers.isEmpty),
+    'ended owners': policies.endedOwners.size,
+  }));
+  const filled = tables.flatMap(Object.entries).filter(([, size]) => size !== 0);
+  return filled.map(([name]) => `${name} of node ${nodeId}`);
 }
 
 /** A connection that stays open between its requests. */

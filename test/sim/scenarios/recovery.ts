@@ -37,7 +37,10 @@ export async function runRecovery(seed: number): Promise<void> {
       if (folder !== undefined) folder.startsOver = start === 'start over';
     },
   });
-  if (start === 'few copies') return await copyOneByOne(cluster, prng);
+  if (start === 'few copies') {
+    await copyOneByOne(cluster, prng);
+    return await cluster.finish();
+  }
   const { nodes, world } = cluster;
   const sinceMs = start === 'start over' ? 0 : world.scheduler.nowMs;
   const copyCount = start === 'all copies' ? nodes.length : (nodes.length + 1) / 2;
@@ -51,6 +54,7 @@ export async function runRecovery(seed: number): Promise<void> {
     await askAsHolders(cluster, 'release');
   }
   await new Requests(cluster, prng, sinceMs).run();
+  await cluster.finish();
 }
 
 const ifHeld = (check: string, body: string): string =>

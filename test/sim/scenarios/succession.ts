@@ -39,6 +39,7 @@ export async function runSuccession(seed: number): Promise<void> {
   for (const { nodeId, status } of lost) {
     check(status !== 'up', 'a replaced cluster stays dead', () => `node ${nodeId} serves`);
   }
+  await cluster.finish();
 }
 
 function restoreBackup({ leader: { process }, world }: QuietCluster): OldNodes {

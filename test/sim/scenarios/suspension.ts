@@ -25,6 +25,7 @@ export async function runSuspension(seed: number): Promise<void> {
     const node = prng.oneIn(2) ? leader : prng.pick(nodes.filter((each) => each !== leader));
     await suspend(cluster, prng, { node, ms });
   }
+  await cluster.finish();
 }
 
 /** Drift, a step of a wall clock, a restart, and a pause in which the clocks run on. */
