@@ -12,8 +12,8 @@ import (
 )
 
 const (
-	lingerTime  = 5 * time.Second // The subscription outlasts the last wait by this long.
-	silenceTime = 3 * time.Second
+	lingerTime = 5 * time.Second // The subscription outlasts the last wait by this long.
+	probePause = 2 * time.Second // Two silent pauses in a row end the subscription.
 )
 
 // A listener wakes a waiting call when its turn has come (rule 9). Calls poll whenever it has no
@@ -101,8 +101,8 @@ func (l *listener) listen() error {
 	defer subscription.Close()
 	defer context.AfterFunc(l.open, func() { _ = subscription.Close() })()
 	defer l.setSubscribed(false)
-	for heardAt := now(); l.isNeeded() && now().Sub(heardAt) < silenceTime; {
-		message, err := subscription.ReceiveTimeout(l.open, time.Second)
+	for heardAt := now(); l.isNeeded() && now().Sub(heardAt) < 2*probePause; {
+		message, err := subscription.ReceiveTimeout(l.open, probePause)
 		switch message := message.(type) {
 		case *redis.Subscription:
 			heardAt = now()
