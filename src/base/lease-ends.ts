@@ -1,7 +1,7 @@
 /**
  * The ways in which a lease ends, as `KHISTORY` reports them.
  *
- *   released   by the holder's connection, or by a command that has named the owner
+ *   released   by the holder's connection, or by a request that has checked the owner
  *   deleted    by a client with another name, host or user
  *   removed    by another connection, which may belong to the holder's pool or to another client
  *   expired    without a release

@@ -70,8 +70,8 @@ export type AppliedEffect =
   | { readonly kind: 'flush-scripts' };
 
 /**
- * Follows the `actor` of a release that has named the owner, as KUNLOCK does. It is an `actor`
- * without a client, because 0.10.0 ignores a second actor, but refuses an unknown kind of effect.
+ * Follows the `actor` of a release that has checked the owner, as KUNLOCK and a library's script
+ * do. It is an `actor` without a client, because older versions refuse an unknown kind of effect.
  */
 export const OWNER_NAMED = { kind: 'actor', peerAddress: '', name: '' } as const;
 

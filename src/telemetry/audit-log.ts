@@ -10,7 +10,7 @@ import { LineLimiter } from '../base/line-limiter.ts';
 import { decodeText } from '../base/lossless-text.ts';
 import { holderOf } from '../keyspace/grant.ts';
 import { splitAddress } from '../keyspace/lease.ts';
-import type { Cause, FlushEvent, LockEvent } from '../keyspace/lock-history.ts';
+import { type Cause, type FlushEvent, findEnd, type LockEvent } from '../keyspace/lock-history.ts';
 import type { Statistics } from './info.ts';
 
 interface AuditOptions {
@@ -146,6 +146,7 @@ type Fields = Readonly<Record<string, string | number | null>>;
 function fieldsOf(key: ByteString, event: Omit<LockEvent, 'count'>): Fields {
   const { kind, db, token, owner, atMs, cause } = event;
   const client = holderOf(event);
+  const end = findEnd(event);
   return {
     timeMs: Date.now(),
     event: kind,
@@ -157,6 +158,7 @@ function fieldsOf(key: ByteString, event: Omit<LockEvent, 'count'>): Fields {
     clientAddress: client?.peerAddress ?? null,
     clientUser: textOf(client?.account.name),
     ...(cause && causeFieldsOf(cause)),
+    ...(end && { end }),
     // The same on all nodes, unlike `timeMs`.
     logTimeMs: atMs,
   };

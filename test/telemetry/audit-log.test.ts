@@ -120,6 +120,8 @@ test('a line names another client that acts on a lock, or flushes it', async () 
     ['released', 'shared', 'billing', 'cleaner'],
     ['flushed', undefined, undefined, 'cleaner'],
   ]);
+  const ends = lines.flatMap(({ end }) => end ?? []);
+  expect(ends).toEqual(['replaced', 'deleted', 'released']);
   expect(lines[6]).toMatchObject({ db: 0, count: 4, actorAddress: '10.0.0.2:1', actorUser: 'bob' });
 });
 

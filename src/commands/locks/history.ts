@@ -1,9 +1,7 @@
-import { splitAddress as splitHost } from '../../base/address.ts';
 import { asciiUpper, type ByteString } from '../../base/byte-string.ts';
-import type { LeaseEnd } from '../../base/lease-ends.ts';
 import { holderOf } from '../../keyspace/grant.ts';
-import { type Holder, splitAddress } from '../../keyspace/lease.ts';
-import type { Cause, LockEvent } from '../../keyspace/lock-history.ts';
+import { splitAddress } from '../../keyspace/lease.ts';
+import { type Cause, findEnd, type LockEvent } from '../../keyspace/lock-history.ts';
 import { array, bulk, bulkOrNull, integer, map, ONE, type Reply } from '../../resp/reply.ts';
 import { SYNTAX_ERROR } from '../arguments.ts';
 import { type Command, KEY, ONE_KEY, word, wrongArity } from '../command.ts';
@@ -67,7 +65,7 @@ function describeEvents(context: KeyContext, key: ByteString, hasUncommitted = f
 function describeEvent(context: KeyContext, event: LockEvent): Reply {
   const { kind, count, cause, atMs } = event;
   const holder = holderOf(event);
-  const end = findEnd(event, holder);
+  const end = findEnd(event);
   return map({
     event: bulk(kind),
     'time-ms': integer(toUnixMs(context, atMs)),
@@ -80,25 +78,6 @@ function describeEvent(context: KeyContext, event: LockEvent): Reply {
     ...(end && holder && { 'held-ms': integer(atMs - holder.sinceMs) }),
     ...(atMs <= context.keyspace.pausedAtMs && { 'maybe-earlier': ONE }),
   });
-}
-
-/** Returns how the event has ended its lease, if it has. */
-function findEnd(
-  { kind, circumstance, cause }: LockEvent,
-  holder: Holder | undefined,
-): LeaseEnd | undefined {
-  if (kind === 'granted' || kind === 'extended') return undefined;
-  if (circumstance === 'kept' || circumstance === 'flushed') return circumstance;
-  if (kind !== 'released' || cause === undefined || circumstance === 'owner-named') return kind;
-  if (holder === undefined) return 'removed';
-  const { peerAddress, account } = splitAddress(cause.peerAddress);
-  // A reader that deletes its shared lock is the actor of all holds, including its own.
-  if (peerAddress === holder.peerAddress) return 'released';
-  const isAlike =
-    cause.name === holder.name &&
-    account.name === holder.account.name &&
-    splitHost(peerAddress).host === splitHost(holder.peerAddress).host;
-  return isAlike ? 'removed' : 'deleted';
 }
 
 function causeFields(cause: Cause): Fields {

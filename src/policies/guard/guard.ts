@@ -14,6 +14,7 @@ import { findAcquirer, hasOwnName, isSameClient, type Sender, senderOf } from '.
 import type { Doctor } from '../doctor/doctor.ts';
 import { type Habits, isRegular } from '../doctor/habits.ts';
 import { mayBeUnique } from '../redlock/levels.ts';
+import { lastIndexIn } from '../verdict/owner-check.ts';
 import { GuardLearner } from './guard-learner.ts';
 import {
   type KeyRecord,
@@ -341,19 +342,8 @@ function namesOwner({ context, args }: Call, { type, value }: Lease): boolean {
   return lastIndexIn(args, value) >= 2 || lastIndexIn(context.scriptRequest ?? [], value) >= 4;
 }
 
-/** A longer request gets an index, because a search for each of its keys takes quadratic time. */
-const searchedCountMax = 16;
-
-const indexes = new WeakMap<readonly ByteString[], ReadonlyMap<ByteString, number>>();
-
-function lastIndexIn(args: readonly ByteString[], value: ByteString): number {
-  if (args.length <= searchedCountMax) return args.lastIndexOf(value);
-  const index = indexes.get(args) ?? new Map(args.map((arg, at) => [arg, at]));
-  indexes.set(args, index);
-  return index.get(value) ?? -1;
-}
-
 /** Options come last, after any number of keys. */
 function hasOption({ args }: Call, option: RegExp): boolean {
-  return args.slice(Math.max(3, args.length - searchedCountMax)).some((arg) => option.test(arg));
+  const firstAt = Math.max(3, args.length - limits.ownerArgumentCountMax);
+  return args.slice(firstAt).some((arg) => option.test(arg));
 }
