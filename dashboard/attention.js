@@ -1,6 +1,6 @@
 import { addressWith, navigate, parameter, shownDb } from './address.js';
 import { Feed, findLock, isForbidden, request } from './feed.js';
-import { count, duration } from './format.js';
+import { count, duration, plural } from './format.js';
 import { html } from './html.js';
 import {
   Choices,
@@ -13,13 +13,16 @@ import {
 import { isKept } from './minimum-hold.js';
 import { Aging, Problem, reading } from './notices.js';
 import { Component } from './packages/preact.js';
+import { RefusedTable } from './recovery.js';
 
 /**
  * @import { FindingGroup } from '../src/inspection/doctor-report.ts'
+ * @import { RecoveryState } from '../src/inspection/lock-details.ts'
  * @import { Database } from './databases.js'
  * @import { Row } from './lock-table.js'
  * @typedef {{
  *   databases: readonly Database[] | undefined,
+ *   recovery: RecoveryState | undefined,
  *   findings: readonly FindingGroup[],
  * }} Props
  */
@@ -119,8 +122,21 @@ export class Attention extends Component {
           <${Choices} label="View" choices=${views} value=${view} onSelect=${this.#select} />
         </header>
         <${Problem} error=${error} />
+        ${view === 'blocked' && this.#refused()}
         ${list ? html`<${Aging} feed=${this.#feed}>${list}<//>` : !error && reading}
       </section>
+    `;
+  }
+
+  /** The locks that a recovery period refuses. They never are ordinary contention. */
+  #refused() {
+    const { locks = [], lockCount = 0 } = this.props.recovery ?? {};
+    if (locks.length === 0) return null;
+    const shown = this.state.showsAll ? locks : locks.slice(0, shortLength);
+    const rest = plural(lockCount - shown.length, 'more lock');
+    return html`
+      <${RefusedTable} locks=${shown} />
+      ${lockCount > shown.length && html`<p class="quiet">It refuses at least ${rest}.</p>`}
     `;
   }
 
@@ -129,7 +145,8 @@ export class Attention extends Component {
     const view = shownView();
     const { showsAll } = this.state;
     if (locks.length === 0 && view === 'age') return html`<p class="quiet">No locks are held.</p>`;
-    if (locks.length === 0) {
+    const refusedCount = view === 'age' ? 0 : (this.props.recovery?.locks.length ?? 0);
+    if (locks.length + refusedCount === 0) {
       return html`
         <p class="quiet">
           The server knows of no lock that has been blocking clients for ${duration(blockedMsMin)}.
@@ -138,15 +155,17 @@ export class Attention extends Component {
       `;
     }
     const shown = locks.slice(0, showsAll ? longLength : shortLength);
-    const more = count(Math.min(locks.length, longLength) - shortLength);
+    const hiddenCount = [Math.min(locks.length, longLength), refusedCount]
+      .map((length) => Math.max(0, length - shortLength))
+      .reduce((sum, length) => sum + length);
     return html`
-      <${LockTable} locks=${shown} ageMs=${this.#feed.ageMs} showsDb />
+      ${shown.length > 0 && html`<${LockTable} locks=${shown} ageMs=${this.#feed.ageMs} showsDb />`}
       ${
-        locks.length > shortLength &&
+        hiddenCount > 0 &&
         html`
           <p class="buttons">
             <button type="button" onClick=${() => this.setState({ showsAll: !showsAll })}>
-              ${showsAll ? 'Show less' : `Show ${more} more`}
+              ${showsAll ? 'Show less' : `Show ${count(hiddenCount)} more`}
             </button>
           </p>
         `

@@ -21,6 +21,7 @@ import { displayText } from './names.js';
 import { Aging, GeneralProblem } from './notices.js';
 import { Numbers, withSample } from './numbers.js';
 import { Component, render } from './packages/preact.js';
+import { findAged, RecoveryNotice } from './recovery.js';
 
 const brand = () => html`
   <a class="brand" href="#/">
@@ -112,7 +113,8 @@ class Dashboard extends Component {
   }
 
   render() {
-    const { level, title, text } = healthOf(this.#cluster);
+    const recovery = findAged(this.#stats.data?.recovery, this.#stats.ageMs);
+    const { level, title, text } = healthOf(this.#cluster, recovery !== undefined);
     const problem = findGeneralError();
     const { data: cluster, isOld } = this.#cluster;
     const { databases: listed, held = 0 } = this.#stats.data ?? {};
@@ -136,25 +138,31 @@ class Dashboard extends Component {
           </button>
         </p>
       </header>
+      ${recovery && html`<${Aging} feed=${this.#stats}><${RecoveryNotice} ...${{ recovery }} /><//>`}
       ${
         cluster?.warnings.length
-          ? html`<${Aging} feed=${this.#cluster}><${Warnings} cluster=${cluster} /><//>`
+          ? html`
+              <${Aging} feed=${this.#cluster}>
+                <${Warnings} cluster=${cluster} showsRecovery=${recovery !== undefined} />
+              <//>
+            `
           : null
       }
       ${showsNodesFirst && nodes}
       ${problem && html`<${GeneralProblem} error=${problem} isExplained=${level === 'bad'} />`}
       ${
         // The stats name the databases in which both pages look for locks.
-        hasStats && this.#content(databases, !showsNodesFirst && nodes)
+        hasStats && this.#content(databases, recovery, !showsNodesFirst && nodes)
       }
     `;
   }
 
   /**
    * @param {OverviewProps['databases']} databases
+   * @param {OverviewProps['recovery']} recovery
    * @param {unknown} nodes
    */
-  #content(databases, nodes) {
+  #content(databases, recovery, nodes) {
     const name = findLockName();
     document.title = name === undefined ? 'Fencepost' : `${displayText(name)} – Fencepost`;
     if (hasWrongDb()) {
@@ -176,7 +184,7 @@ class Dashboard extends Component {
       !isForbidden(this.#stats.error) &&
       html`<${Aging} feed=${this.#stats}><${Numbers} samples=${this.#samples} /><//>`;
     return html`
-      <${Overview} key=${shownDb()} databases=${databases} numbers=${numbers}>${nodes}<//>
+      <${Overview} key=${shownDb()} ...${{ databases, recovery, numbers }}>${nodes}<//>
     `;
   }
 }
@@ -184,6 +192,7 @@ class Dashboard extends Component {
 /**
  * @typedef {{
  *   databases: readonly import('./databases.js').Database[] | undefined,
+ *   recovery: import('../src/inspection/lock-details.ts').RecoveryState | undefined,
  *   numbers: unknown,
  *   children: unknown,
  * }} OverviewProps
@@ -208,14 +217,15 @@ class Overview extends Component {
   }
 
   render() {
-    const { databases, numbers, children } = this.props;
+    const { databases, recovery, numbers, children } = this.props;
+    const findings = this.#doctor.data?.findings ?? [];
     return html`
       <main>
         <h1 class="hidden">Overview</h1>
-        <${Attention} databases=${databases} findings=${this.#doctor.data?.findings ?? []} />
+        <${Attention} ...${{ databases, recovery, findings }} />
         ${numbers}
         <${Findings} feed=${this.#doctor} />
-        <${LockList} databases=${databases} />
+        <${LockList} ...${{ databases, recovery }} />
         ${children}
       </main>
     `;

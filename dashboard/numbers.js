@@ -16,6 +16,7 @@ import { Component } from './packages/preact.js';
  *   grants: number,
  *   terms: number,
  *   lags: Lag[],
+ *   recovery: import('../src/inspection/lock-details.ts').RecoveryState | null,
  * }} Stats
  * @typedef {Stats & { atMs: number, grantsPerSecond: number | null }} Sample
  */

@@ -161,6 +161,15 @@ groups:
           summary: new TLS connections between the nodes fail
           description: Some nodes reject each other's certificates. Locks still work over the open connections, but a node that restarts or loses a connection can't rejoin.
           runbook: Don't restart any node. Run `fencepost cluster status` to see the error, and install working files. See docs/operate/tls.md#if-a-certificate-is-refused.
+      - alert: FencepostRecoveryRefusesLocks
+        expr: max by (job) (fencepost_recovery_left_seconds{job="fencepost"}) > 0
+        for: 1m
+        labels:
+          severity: page
+        annotations:
+          summary: a recovery period refuses locks for another {{ $value | humanizeDuration }}
+          description: After a restore or another start from old data, the server has refused locks that a worker from before may still hold. Their jobs can't run until the locks' time to live has passed.
+          runbook: The dashboard lists the refused locks and their clients. Wait, or run `fencepost cluster end-recovery` once no holder from before the recovery is left. See docs/operate/backup.md#the-recovery-period.
       - alert: FencepostLongWait
         expr: fencepost_lock_longest_wait_seconds{job="fencepost"} > 600
         for: 1m

@@ -238,3 +238,25 @@ tests:
         eval_time: 59m
         exp_samples:
           - { labels: '{alertname="FencepostTokensUnprotected"}', value: 1 }
+
+  - name: a recovery period fires one alert with the time left, unless it refuses only its first minute
+    interval: 15s
+    input_series:
+      - { series: 'fencepost_recovery_left_seconds{job="long", instance="a"}', values: 600-15x40 0x40 }
+      - { series: 'fencepost_recovery_left_seconds{job="long", instance="b"}', values: 0x80 }
+      - { series: 'fencepost_recovery_left_seconds{job="short", instance="c"}', values: 60-15x4 0x76 }
+    alert_rule_test:
+      - alertname: FencepostRecoveryRefusesLocks
+        eval_time: 1m
+        exp_alerts:
+          - exp_labels: { job: long, severity: page }
+            exp_annotations:
+              summary: a recovery period refuses locks for another 9m 0s
+              description: >-
+                After a restore or another start from old data, the server has refused locks that a worker
+                from before may still hold. Their jobs can't run until the locks' time to live has passed.
+              runbook: >-
+                The dashboard lists the refused locks and their clients. Wait, or run `fencepost cluster
+                end-recovery` once no holder from before the recovery is left. See
+                docs/operate/backup.md#the-recovery-period.
+      - { alertname: FencepostRecoveryRefusesLocks, eval_time: 11m, exp_alerts: [] }

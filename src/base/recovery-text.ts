@@ -12,16 +12,28 @@ export const recoveryNotice =
   'its time to live has passed since the start, because a worker may still hold it; ' +
   `${endRecoveryAdvice}.`;
 
-export function recoveryWarning(elapsedMs: number): string {
-  const inFirstMinute =
-    elapsedMs < limits.recoveryMinuteMs
-      ? 'new locks and most other writes for a minute, and then '
-      : '';
-  return (
-    `the data may be older than some leases, so the server refuses ${inFirstMinute}a new lock ` +
-    'whose time to live is longer than the time since the recovery, ' +
-    `now ${formatDuration(elapsedMs)}; ${endRecoveryAdvice}`
-  );
+interface RecoveryTimes {
+  readonly elapsedMs: number;
+  /** The time until the period allows all that it has refused; undefined if that is unknown. */
+  readonly leftMs: number | undefined;
+}
+
+export function recoveryWarning({ elapsedMs, leftMs = 0 }: RecoveryTimes): string {
+  const minuteLeftMs = Math.max(0, limits.recoveryMinuteMs - elapsedMs);
+  return [
+    `a recovery period began ${formatDuration(elapsedMs)} ago, after a restore or another start ` +
+      'from old data',
+    minuteLeftMs > 0 &&
+      'the server refuses new locks and most other writes for another ' +
+        formatDuration(minuteLeftMs),
+    leftMs > minuteLeftMs &&
+      `the locks that it has refused so far are allowed in ${formatDuration(leftMs)}`,
+    `for up to ${formatDuration(limits.recoveryPeriodMsMax - elapsedMs)}, it refuses a new lock ` +
+      'whose time to live is longer than the time since the recovery',
+    endRecoveryAdvice,
+  ]
+    .filter((clause) => clause !== false)
+    .join('; ');
 }
 
 /** `error-kind.ts` recognizes this reply by its first words. */

@@ -38,7 +38,7 @@ import { Engine } from './engine.ts';
 import { Memory, usableHeapBytes } from './memory.ts';
 import { findOverloadMs, OverloadWatch } from './overload.ts';
 import { ClusterParts } from './peers.ts';
-import { type NodeStatus, statusOf } from './status.ts';
+import { findRecoveryLeftMs, type NodeStatus, statusOf } from './status.ts';
 import { TurnLoop } from './turn-loop.ts';
 
 /** The turn loop of a process, which runs on Node's event loop, and its clock. */
@@ -330,7 +330,11 @@ export class RunningNode {
   /** Describes the recovery period; undefined if none is running. */
   get recoveryWarning(): string | undefined {
     const times = this.partitions.flatMap(({ recoveringMs }) => recoveringMs ?? []);
-    return times.length === 0 ? undefined : recoveryWarning(Math.min(...times));
+    if (times.length === 0) return undefined;
+    const left = this.partitions.flatMap((partition) => findRecoveryLeftMs(partition) ?? []);
+    // The leader of another partition may have refused a longer lock.
+    const leftMs = left.length === times.length ? Math.max(...left) : undefined;
+    return recoveryWarning({ elapsedMs: Math.min(...times), leftMs });
   }
 
   status(): NodeStatus {

@@ -36,6 +36,10 @@ export interface PartitionStatus {
   readonly kindCounts: KindCounts;
   /** 0 unless this node leads the partition. */
   readonly stuckCount: number;
+  /** The time since the recovery period began; undefined if none is running. */
+  readonly recoveringMs?: number | undefined;
+  /** See `findRecoveryLeftMs`. */
+  readonly recoveryLeftMs?: number | undefined;
   /** Replies waiting for a commit or a read round. */
   readonly waitingCount: number;
   readonly counts: Partition['counts'];
@@ -144,7 +148,21 @@ function partitionStatus(partition: Partition): PartitionStatus {
   const log = { term, lastIndex, commitIndex, appliedIndex, lastToken };
   const kindCounts = committed.kindCounts();
   const stuckCount = ready ? partition.policies.doctor.stuck.reportedCount : 0;
-  return { id, ready, ...log, leaseCount, kindCounts, stuckCount, waitingCount, counts };
+  const { recoveringMs } = partition;
+  const recovery = { recoveringMs, recoveryLeftMs: findRecoveryLeftMs(partition) };
+  const locks = { leaseCount, kindCounts, stuckCount };
+  return { id, ready, ...log, ...locks, ...recovery, waitingCount, counts };
+}
+
+/**
+ * Returns the time until the first minute of a recovery period is over, and the period allows all
+ * requests that it has refused. Only the leader knows that.
+ */
+export function findRecoveryLeftMs(partition: Partition): number | undefined {
+  const { ready, policies, keyspace, recoveringMs } = partition;
+  const refusals = ready ? policies.recovery.findRefusals(keyspace) : undefined;
+  if (refusals === undefined || recoveringMs === undefined) return undefined;
+  return Math.max(0, refusals.dueMs - refusals.beginMs - recoveringMs);
 }
 
 function databaseStatuses(partitions: readonly Partition[]): readonly DatabaseStatus[] {

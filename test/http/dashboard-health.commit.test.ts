@@ -37,6 +37,24 @@ test('the page shows an overload', () => {
   });
 });
 
+test('the headline names a recovery period, also while a node is down', () => {
+  const cluster = clusterOf('degraded: 2 of 3 voters reachable', 'up up down');
+  expect(healthOf({ data: { ...cluster, recoveryWarning: 'a recovery period began' } })).toEqual({
+    level: 'warning',
+    title: 'Some locks are refused after a recovery',
+    text:
+      'Node 3 is not healthy. Degraded: 2 of 3 voters reachable. ' +
+      'The service stops if another node fails.',
+  });
+});
+
+test('the warning of a recovery period remains if the leader is too old to describe it', () => {
+  const recoveryWarning = 'a recovery period began';
+  const cluster = { ...clusterOf('ok', 'up up up'), warnings: [recoveryWarning], recoveryWarning };
+  expect(Warnings({ cluster })).toContain(recoveryWarning);
+  expect(Warnings({ cluster, showsRecovery: true })).not.toContain(recoveryWarning);
+});
+
 test('the page reports nothing as good before the first response', () => {
   expect(healthOf({})).toMatchObject({ level: 'unknown' });
 });

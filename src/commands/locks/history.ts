@@ -9,6 +9,7 @@ import type { KeyContext } from '../context.ts';
 import { toUnixMs } from '../keys/expiry.ts';
 import { clientFields, hasDetails, kget, kwaiters, NOT_IN_SCRIPTS } from './lock-inspection.ts';
 import type { DetailsContext, Fields } from './lock-orders.ts';
+import { recoveryFields } from './recovery-report.ts';
 
 /** `KHISTORY key [DETAILS]` */
 export const khistory: Command = {
@@ -50,6 +51,10 @@ function describeMoment(context: DetailsContext, key: ByteString): Reply {
     ...partOf('waiters', kwaiters),
     // Like KGET, a finding shows the clients of the key.
     ...('lock' in lock && { findings: hooks.activity.findingsOf(context, { db, key }) }),
+    ...recoveryFields(context, (refusals) => {
+      const refused = 'lock' in lock ? refusals.find({ db, key }) : undefined;
+      return refused === undefined ? [] : [refused];
+    }),
   });
 }
 

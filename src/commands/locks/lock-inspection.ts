@@ -13,7 +13,7 @@ import {
   modeOf,
 } from '../../keyspace/holders.ts';
 import { kindOf } from '../../keyspace/key-kind.ts';
-import { type Holder, type Lease, NEVER } from '../../keyspace/lease.ts';
+import { type Holder, type Lease, NEVER, type Place } from '../../keyspace/lease.ts';
 import {
   array,
   bulk,
@@ -49,6 +49,7 @@ import {
   scanSources,
   sortLeases,
 } from './lock-orders.ts';
+import { mergeRecoveryFields, recoveryFields } from './recovery-report.ts';
 
 /*
  * Commands for operators: who holds a lock, and who waits for it. They return
@@ -422,10 +423,11 @@ const kstats: Command = {
   group: 'lease',
   since: 'fencepost 0.1.0',
   summary: 'Counts the locks, counters, waiting clients and grants, and lists lagging nodes.',
-  complexity: 'O(1)',
+  complexity: 'O(1); in a recovery period O(N), where N is the number of locks that it refuses',
   arguments: [],
   runs: 'every',
-  execute({ keyspace, waiting, lags, term }) {
+  execute(context) {
+    const { keyspace, waiting, lags, term } = context;
     const { committed } = keyspace;
     const { counter, data } = committed.kindCounts();
     // A key's kind is counted at the commit. Until then, a new key counts as a lock.
@@ -441,6 +443,7 @@ const kstats: Command = {
       counters: integer(counter),
       'data-keys': integer(data),
       ...Object.fromEntries([...lags].map(([id, count]) => [`lag-node${id}`, integer(count)])),
+      ...recoveryFields(context, ({ locks }) => [...locks].filter((it) => mayGet(context, it))),
     });
   },
   merge(replies) {
@@ -454,9 +457,16 @@ const kstats: Command = {
         merged.set(name.value, isLongest ? Math.max(total, count) : total + count);
       }
     }
-    return map(Object.fromEntries([...merged].map(([name, total]) => [name, integer(total)])));
+    const totals = Object.fromEntries([...merged].map(([name, total]) => [name, integer(total)]));
+    return map({ ...totals, ...mergeRecoveryFields(replies) });
   },
 };
+
+/** Like KGET, the refusals of a lock show its name and its clients. */
+function mayGet({ caller, meter }: KeyContext, { key }: Place): boolean {
+  meter.step(1);
+  return caller.account.permissions?.findDenial(kget, [kget.name, key], meter) === undefined;
+}
 
 /**
  * `KFORCE key [OWNER owner] [TOKEN token] [reason]`. With `OWNER`, only that owner loses the lock,

@@ -29,7 +29,7 @@ export interface Refusals {
   clients: RefusedClient[];
 }
 
-interface RefusedClient extends Client {
+export interface RefusedClient extends Client {
   count: number;
   /** The part of `count` that are waits. */
   waitCount: number;
@@ -143,7 +143,7 @@ export function isStillWanted({ lastMs, longestPauseMs }: Refusals, nowMs: numbe
 const wantedMsMin = 10_000;
 
 /** Returns the client's item. A new one replaces that of the client that has been quiet longest. */
-function refusedClientOf(clients: RefusedClient[], client: Client): RefusedClient {
+export function refusedClientOf(clients: RefusedClient[], client: Client): RefusedClient {
   const known = clients.find((each) => isSameClient(each, client));
   if (known !== undefined) return known;
   if (clients.length >= limits.refusedClientCountMax) {

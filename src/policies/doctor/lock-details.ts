@@ -2,13 +2,14 @@ import { isCandidate } from '../../base/candidate.ts';
 import { limits } from '../../base/limits.ts';
 import type { KeyContext, WaitingCommand } from '../../commands/context.ts';
 import type { Fields, LockActivity } from '../../commands/locks/lock-orders.ts';
+import { refusedClientsReply } from '../../commands/locks/recovery-report.ts';
 import { collectionOf } from '../../keyspace/collections/packed.ts';
 import { grantedAtMs, isForSession, lastingIdOf } from '../../keyspace/grant.ts';
 import type { Hold } from '../../keyspace/hold.ts';
 import { heldSinceMs } from '../../keyspace/holders.ts';
 import { kindOf } from '../../keyspace/key-kind.ts';
 import type { Lease, Place } from '../../keyspace/lease.ts';
-import { array, bulk, bulkOrNull, integer, map, NULL, type Reply } from '../../resp/reply.ts';
+import { array, bulkOrNull, integer, NULL, type Reply } from '../../resp/reply.ts';
 import { isHeldByList } from '../redlock/vote-record.ts';
 import { type Extension, isStillWanted } from './activity.ts';
 import { findAcquirer, isSameClient } from './client.ts';
@@ -41,23 +42,12 @@ export class LockDetails implements LockActivity {
     const isRecorded = lease.key.length <= limits.lockBytesMax;
     const knownSinceMs = isRecorded ? (refusals ?? doctor.refusals).knownSinceMs : nowMs;
     const blockedMs = this.findBlockedMs(context, lease);
-    const clients = [...(refusals?.clients ?? [])].sort((one, other) => other.count - one.count);
     const holdCount = holdCountOf(context, lease);
     return {
       refusals: integer(refusals?.count ?? 0),
       'refusals-known-ms': knownReply(knownSinceMs, heldSinceMs(lease), nowMs),
       'blocked-ms': blockedMs === undefined ? NULL : integer(blockedMs),
-      'refused-clients': array(
-        clients.map(({ name, host, user, count, lastMs }) =>
-          map({
-            'client-name': bulk(name),
-            'client-host': bulk(host),
-            'client-user': bulk(user),
-            count: integer(count),
-            'last-ms': integer(nowMs - lastMs),
-          }),
-        ),
-      ),
+      'refused-clients': refusedClientsReply(refusals?.clients ?? [], nowMs),
       findings: this.findingsOf(context, lease),
       ...(holdCount > 0 && { 'hold-count': integer(holdCount) }),
     };

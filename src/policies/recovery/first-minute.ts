@@ -30,7 +30,7 @@ export function passesFirstMinute(context: PolicyContext, run: RequestRun): bool
   return writes.every(isAllowed) && !changesOnFreeKeys(context, run).some(mayTakeLock);
 }
 
-function mayTakeLock(change: KeyChange): boolean {
+export function mayTakeLock(change: KeyChange): boolean {
   const { key, after, intent } = change;
   if (after === undefined || isRemoval(change)) return false;
   // `fencepost run` notes the end of its job in that record, instead of an unlock.

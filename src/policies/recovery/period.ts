@@ -7,9 +7,11 @@ import { findRecoveryMs, recoveryPlaceOf, recoveryStates } from '../../keyspace/
 import type { Entry } from '../../raft/types.ts';
 import { type ErrorReply, ownError, type Reply } from '../../resp/reply.ts';
 import type { PolicyContext } from '../context.ts';
+import { senderOf } from '../doctor/client.ts';
 import { longestAcquisitionMs } from './acquisitions.ts';
-import { passesFirstMinute } from './first-minute.ts';
-import { runOf } from './request-run.ts';
+import { mayTakeLock, passesFirstMinute } from './first-minute.ts';
+import { RefusedLocks } from './refused-locks.ts';
+import { clientChangesOf, runOf } from './request-run.ts';
 
 /*
  * Data that was restored, repaired, copied or started over may lack leases. Each of those began
@@ -29,6 +31,7 @@ export class RecoveryPeriod {
   /** False only if no period is running. It spares each request a lookup. */
   #mayRun = false;
   #lastRefusal: { readonly reply: ErrorReply; readonly dueMs: number } | undefined;
+  #refusals: RefusedLocks | undefined;
 
   /** Whether an applied no-op calls for a period that has yet to be committed. */
   get isCalledFor(): boolean {
@@ -55,11 +58,20 @@ export class RecoveryPeriod {
     const isMissing = (findRecord(keyspace)?.token ?? 0) <= (this.#afterToken ?? -1);
     if (isMissing) begin(keyspace);
     this.#mayRun = findRecord(keyspace)?.value === recoveryStates.running;
+    if (!this.#mayRun) this.#refusals = undefined;
   }
 
   /** Returns the log time at which the leader's period began; undefined if none is running. */
   findBeginMs(keyspace: Keyspace): number | undefined {
     return this.#mayRun ? findRecoveryMs(findRecord(keyspace), keyspace.nowMs) : undefined;
+  }
+
+  /** Returns the locks that the leader's period has refused; undefined if none is running. */
+  findRefusals(keyspace: Keyspace): RefusedLocks | undefined {
+    const beginMs = this.findBeginMs(keyspace);
+    if (beginMs === undefined) return undefined;
+    if (this.#refusals?.beginMs !== beginMs) this.#refusals = new RefusedLocks(beginMs);
+    return this.#refusals;
   }
 
   /** Returns an error if the request that has just run may have acquired a lease too early. */
@@ -75,6 +87,10 @@ export class RecoveryPeriod {
     const safeMs = Math.max(ttlMs, isTooSoon ? limits.recoveryMinuteMs : 0);
     if (safeMs <= elapsedMs) return undefined;
     const dueMs = beginMs + Math.min(safeMs, limits.recoveryPeriodMsMax);
+    // A repeated KLOCK is refused although it only moves the expiry.
+    const changes = run.lockedMs > 0 ? clientChangesOf(keyspace, firstEffect) : run.changes;
+    const locks = changes.filter(mayTakeLock);
+    this.findRefusals(keyspace)?.add(context, locks, senderOf(work.caller), dueMs);
     this.#lastRefusal = { reply: recoveryRefusal(dueMs - keyspace.nowMs), dueMs };
     return this.#lastRefusal.reply;
   }

@@ -80,7 +80,7 @@ export function addsElement({ elements }: KeyChange): boolean {
   return elements?.after.some((name) => !kept.has(name)) === true;
 }
 
-function clientChangesOf(keyspace: Keyspace, firstEffect: number): readonly KeyChange[] {
+export function clientChangesOf(keyspace: Keyspace, firstEffect: number): readonly KeyChange[] {
   return changesOf(keyspace, firstEffect).filter(
     ({ db, key }) => !keyspace.committed.isHidden(db) && !redisson.storesReply(key),
   );
