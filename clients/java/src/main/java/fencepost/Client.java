@@ -78,6 +78,14 @@ record Client(UnifiedJedis jedis) {
     return size < 0 ? Integer.MAX_VALUE : size;
   }
 
+  /** Returns how many connections are open, as far as the client shows that. */
+  int connectionCount() {
+    var pools = pools();
+    return pools.isEmpty()
+        ? Integer.MAX_VALUE
+        : pools.stream().mapToInt(pool -> pool.getNumActive() + pool.getNumIdle()).sum();
+  }
+
   /** Returns the cause that another copy would meet too, even through another node. */
   static Optional<Throwable> findPermanent(Throwable failure) {
     return causesOf(failure).filter(Client::isPermanent).findFirst();
@@ -89,7 +97,7 @@ record Client(UnifiedJedis jedis) {
     if (causes.stream().anyMatch(NoSuchElementException.class::isInstance)
         || pools().stream().anyMatch(pool -> pool.getNumWaiters() > 0)) {
       return "the client's pool has no free connection; raise its maxTotal if other commands fill "
-          + "it, and keep timeoutMillis at 2000, so that a silent node can't";
+          + "it, and keep timeoutMillis at 2000, so that commands to a silent node don't fill it";
     }
     if (causes.isEmpty() || causes.stream().anyMatch(SocketTimeoutException.class::isInstance)) {
       return "the node is silent; to leave a frozen node in time, keep the client's timeoutMillis "

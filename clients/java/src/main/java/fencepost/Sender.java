@@ -112,7 +112,7 @@ final class Sender {
   private void dispatch(Lane lane) {
     while (lane.occupants.size() < lane.width) {
       var queue = lane.urgent.isEmpty() ? lane.normal : lane.urgent;
-      if (queue.isEmpty()) {
+      if (queue.isEmpty() || lane == others && isConnecting()) {
         return;
       }
       var copy = new Copy(queue.removeFirst());
@@ -123,6 +123,14 @@ final class Sender {
       copy.request.dueAtMs = copy.sentAtMs + COPY_PAUSE_MS;
       threads.execute(() -> send(copy));
     }
+  }
+
+  /**
+   * Lets the pool grow by one connection at a time. On a busy node, many TLS handshakes at once
+   * would all exceed Jedis' timeout, and their repetitions would keep the node busy.
+   */
+  private boolean isConnecting() {
+    return !others.occupants.isEmpty() && others.occupants.size() > client.connectionCount();
   }
 
   private void send(Copy copy) {
