@@ -45,7 +45,6 @@ const views = { blocked: 'Blocking', age: 'Oldest' };
  * @extends {Component<Props>}
  */
 export class Attention extends Component {
-  state = { showsAll: false };
   #view = shownView();
   /** @type {Feed<{ view: string, locks: Row[] }>} */
   #feed = new Feed(
@@ -132,7 +131,7 @@ export class Attention extends Component {
   #refused() {
     const { locks = [], lockCount = 0 } = this.props.recovery ?? {};
     if (locks.length === 0) return null;
-    const shown = this.state.showsAll ? locks : locks.slice(0, shortLength);
+    const shown = showsAll() ? locks : locks.slice(0, shortLength);
     const rest = plural(lockCount - shown.length, 'more lock');
     return html`
       <${RefusedTable} locks=${shown} />
@@ -143,7 +142,6 @@ export class Attention extends Component {
   /** @param {readonly Row[]} locks */
   #list(locks) {
     const view = shownView();
-    const { showsAll } = this.state;
     if (locks.length === 0 && view === 'age') return html`<p class="quiet">No locks are held.</p>`;
     const refusedCount = view === 'age' ? 0 : (this.props.recovery?.locks.length ?? 0);
     if (locks.length + refusedCount === 0) {
@@ -154,7 +152,7 @@ export class Attention extends Component {
         </p>
       `;
     }
-    const shown = locks.slice(0, showsAll ? longLength : shortLength);
+    const shown = locks.slice(0, showsAll() ? longLength : shortLength);
     const hiddenCount = [Math.min(locks.length, longLength), refusedCount]
       .map((length) => Math.max(0, length - shortLength))
       .reduce((sum, length) => sum + length);
@@ -164,14 +162,23 @@ export class Attention extends Component {
         hiddenCount > 0 &&
         html`
           <p class="buttons">
-            <button type="button" onClick=${() => this.setState({ showsAll: !showsAll })}>
-              ${showsAll ? 'Show less' : `Show ${count(hiddenCount)} more`}
+            <button type="button" onClick=${toggleAll}>
+              ${showsAll() ? 'Show less' : `Show ${count(hiddenCount)} more`}
             </button>
           </p>
         `
       }
     `;
   }
+}
+
+/** The address has this choice, so that it outlasts a visit to a lock's page. */
+function showsAll() {
+  return parameter('attention') === 'all';
+}
+
+function toggleAll() {
+  navigate(addressWith({ attention: showsAll() ? '' : 'all' }), { replaces: true });
 }
 
 function shownView() {

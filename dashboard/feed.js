@@ -28,11 +28,12 @@ export class ResponseError extends Error {
    * @param {string} [code] the error code of the client port, with which `detail` starts
    */
   constructor(status, detail, code) {
-    super(code === 'CLUSTERDOWN' ? sentenceOf(detail.slice(code.length + 1)) : detail);
+    const isOutage = code === 'CLUSTERDOWN' || code === 'TRYAGAIN';
+    super(isOutage ? sentenceOf(detail.slice(code.length + 1)) : detail);
     this.status = status;
     this.code = code;
     /** Whether the cause is an outage or the connection, so that other requests fail too. */
-    this.isGeneral = code === 'CLUSTERDOWN' || code === 'DENIED' || [401, 421].includes(status);
+    this.isGeneral = isOutage || code === 'DENIED' || [401, 421].includes(status);
   }
 }
 

@@ -21,7 +21,7 @@ export function sentenceOf(text) {
 }
 
 /**
- * Formats a length of time with at most two units.
+ * Formats a length of time with at most two units. `spellDuration` does so for the server's texts.
  *
  * @param {number} ms
  */

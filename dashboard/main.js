@@ -20,7 +20,8 @@ import { LoginForm } from './login.js';
 import { displayText } from './names.js';
 import { Aging, GeneralProblem } from './notices.js';
 import { Numbers, withSample } from './numbers.js';
-import { Component, render } from './packages/preact.js';
+import { Component, createRef, render } from './packages/preact.js';
+import { rememberPlace, restorePlace } from './place.js';
 import { findAged, RecoveryNotice } from './recovery.js';
 
 const brand = () => html`
@@ -207,9 +208,12 @@ class Overview extends Component {
     () => request('v1/doctor', { db: 0 }),
     () => this.setState({}),
   );
+  /** @type {import('preact').RefObject<HTMLElement | null>} */
+  #main = createRef();
 
   componentDidMount() {
     void this.#doctor.start();
+    if (this.#main.current) restorePlace(this.#main.current);
   }
 
   componentWillUnmount() {
@@ -220,7 +224,7 @@ class Overview extends Component {
     const { databases, recovery, numbers, children } = this.props;
     const findings = this.#doctor.data?.findings ?? [];
     return html`
-      <main>
+      <main ref=${this.#main} onClick=${rememberPlace}>
         <h1 class="hidden">Overview</h1>
         <${Attention} ...${{ databases, recovery, findings }} />
         ${numbers}

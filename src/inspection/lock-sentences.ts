@@ -1,4 +1,4 @@
-import { formatDuration } from '../base/duration-text.ts';
+import type { DurationFormat } from '../base/duration-text.ts';
 import { limits } from '../base/limits.ts';
 import { displayText, encodeText } from '../base/lossless-text.ts';
 import { isMinimumHold } from '../base/minimum-hold.ts';
@@ -17,8 +17,12 @@ export interface Doubts {
   readonly mayUseOtherNodes: boolean;
 }
 
-export function connectionTextOf(holder: HolderInfo & HolderFacts, doubts: Doubts): string {
-  const text = ownConnectionText(holder, doubts);
+export function connectionTextOf(
+  holder: HolderInfo & HolderFacts,
+  doubts: Doubts,
+  format: DurationFormat,
+): string {
+  const text = ownConnectionText(holder, doubts, format);
   if (isInTransit(holder.owner ?? ''))
     return `It keeps the lock on purpose, until another process takes it over. ${text}`;
   if (isKept(holder)) return `It keeps the lock on purpose, even after its job has ended. ${text}`;
@@ -33,13 +37,17 @@ export function isKept({ owner, heldMs, ttlMs }: HolderInfo): boolean {
   return heldMs !== null && ttlMs >= 0 && isMinimumHold(owner, heldMs + ttlMs);
 }
 
-function ownConnectionText(holder: HolderInfo & HolderFacts, doubts: Doubts): string {
+function ownConnectionText(
+  holder: HolderInfo & HolderFacts,
+  doubts: Doubts,
+  format: DurationFormat,
+): string {
   const { connection, idleMs, closedMs } = holder;
   const { isOverHttp, silentIds } = doubts;
   if (connection === 'open') {
     // During a minimum hold, extensions leave the expiry as it is, so the server misses them.
     if (isKept(holder)) return 'Its connection is open.';
-    return `Its connection is open, and it sent its last command ${ago(idleMs ?? 0)}.`;
+    return `Its connection is open, and it sent its last command ${format(idleMs ?? 0)} ago.`;
   }
   if (!holder.clientAddress) return "Its connection is unknown, because the lease doesn't name it.";
   if (isOverHttp)
@@ -52,7 +60,7 @@ function ownConnectionText(holder: HolderInfo & HolderFacts, doubts: Doubts): st
     return `${others} Only the one that took the lock is known to be gone. ${listNameText(holder)}`;
   }
   const when =
-    closedMs === null ? 'is closed, unless the holder uses HTTP' : `closed ${ago(closedMs)}`;
+    closedMs === null ? 'is closed, unless the holder uses HTTP' : `closed ${format(closedMs)} ago`;
   if (connection === 'closed') return `Its connection ${when}. ${namesakesText(holder)}`;
   const nodes = `${silentIds.length === 1 ? 'node' : 'nodes'} ${silentIds.join(' and ')}`;
   const seen = closedMs === null ? 'is not open on any node that answers' : `seems to have ${when}`;
@@ -72,31 +80,35 @@ function namesakesText({ clientName, sameNameCount }: HolderInfo & HolderFacts):
   return 'But a client of that name is connected from its host, so it may have reconnected.';
 }
 
-export function extensionTextOf({
-  extendedMs,
-  extendedBy,
-  extensionsKnownMs,
-}: HolderFacts): string {
+export function extensionTextOf(
+  { extendedMs, extendedBy, extensionsKnownMs }: HolderFacts,
+  format: DurationFormat,
+): string {
   if (extendedMs !== null && extendedBy !== null) {
     const other = `${displayText(extendedBy)}, which may be a rival or the holder's pool`;
-    return `The lease was last extended ${ago(extendedMs)} by another connection, of ${other}.`;
+    const time = format(extendedMs);
+    return `The lease was last extended ${time} ago by another connection, of ${other}.`;
   }
-  if (extendedMs !== null) return `It last extended the lease ${ago(extendedMs)}.`;
+  if (extendedMs !== null) return `It last extended the lease ${format(extendedMs)} ago.`;
   if (extensionsKnownMs === null) return 'It has never extended the lease.';
   if (extensionsKnownMs === 0) return 'It is unknown when it last extended the lease.';
-  const time = formatDuration(extensionsKnownMs);
+  const time = format(extensionsKnownMs);
   return `It hasn't extended the lease in the last ${time}. Earlier extensions are unknown.`;
 }
 
 type BlockedLock = Pick<LockInfo, 'name' | 'waiters'> & LockFacts;
 
-export function blockedTextOf(lock: BlockedLock): string {
+export function blockedTextOf(lock: BlockedLock, format: DurationFormat): string {
   const { waiters } = lock;
   const queue = waiters === 1 ? '1 client waits' : `${waiters} clients wait`;
-  return waiters === 0 ? refusalsText(lock) : `${queue} in the queue. ${refusalsText(lock)}`;
+  const refusals = refusalsText(lock, format);
+  return waiters === 0 ? refusals : `${queue} in the queue. ${refusals}`;
 }
 
-function refusalsText({ name, refusals, refusalsKnownMs, refusedClients }: BlockedLock): string {
+function refusalsText(
+  { name, refusals, refusalsKnownMs, refusedClients }: BlockedLock,
+  format: DurationFormat,
+): string {
   if (encodeText(name).length > limits.lockBytesMax) {
     return "The server doesn't track the refusals of a lock with such a long name.";
   }
@@ -104,7 +116,7 @@ function refusalsText({ name, refusals, refusalsKnownMs, refusedClients }: Block
     return 'It is unknown whether clients have been refused.';
   }
   const isWhole = refusalsKnownMs === null;
-  const period = isWhole ? 'during this lease' : `in the last ${formatDuration(refusalsKnownMs)}`;
+  const period = isWhole ? 'during this lease' : `in the last ${format(refusalsKnownMs)}`;
   const gap = isWhole ? '' : ' Earlier refusals are unknown, for example after a failover.';
   if (refusals === 0) return `No client has been refused ${period}.${gap}`;
   const lastMs = Math.min(...refusedClients.map((client) => client.lastMs));
@@ -113,7 +125,7 @@ function refusalsText({ name, refusals, refusalsKnownMs, refusedClients }: Block
   const names = [...refusedClients.map(refusedText), ...others].join(', ');
   // On a lock with a queue, the count continues until a refused client gets the lock.
   const total = isWhole ? times(refusals) : `${times(refusals)} ${period}`;
-  const count = `Clients have been refused ${total}, last ${ago(lastMs)}`;
+  const count = `Clients have been refused ${total}, last ${format(lastMs)} ago`;
   return `${count}: ${names}.${gap}`;
 }
 
@@ -124,8 +136,4 @@ function refusedText({ clientName, clientHost, count }: RefusedClient): string {
 
 function times(count: number): string {
   return count === 1 ? 'once' : `${count} times`;
-}
-
-function ago(ageMs: number): string {
-  return `${formatDuration(ageMs)} ago`;
 }

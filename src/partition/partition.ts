@@ -198,6 +198,7 @@ export class Partition {
     const { databaseCount } = options.keyspace.committed;
     this.#foreign = new DecodedEffects(databaseCountWithHidden(databaseCount));
     this.#appliedTimeMs = options.appliedTimeMs;
+    options.keyspace.historySpan.restart(options.appliedTimeMs);
     this.#monotonicMs = options.monotonicMs;
     this.#lastProposalMs = options.monotonicMs;
     this.#waitClock.advance(options.monotonicMs);
@@ -491,6 +492,7 @@ export class Partition {
     this.#scriptsIndex = place.index;
     this.#appliedTerm = place.term;
     this.#appliedTimeMs = place.timeMs;
+    this.#keyspace.historySpan.restart(place.timeMs);
     this.policies.snapshotInstalled(this);
     this.#compaction.restart(place.index);
     this.#clock.anchor(place.timeMs, this.#monotonicMs);
@@ -618,6 +620,7 @@ export class Partition {
       };
       this.#author = '';
       this.#keyspace.committed.entryIndex = entry.index;
+      this.#keyspace.historySpan.entryApplies(entry.timeMs);
       if (own) this.#keyspace.commit(entry.index, entry.timeMs, tell);
       else this.#applyForeign(entry, tell);
       this.#scriptsIndex = entry.index;

@@ -1,4 +1,5 @@
 import { expect, test } from 'vitest';
+import { formatDuration } from '../../src/base/duration-text.ts';
 import { blockedTextOf } from '../../src/inspection/lock-sentences.ts';
 
 const facts = { waiters: 1, refusals: 0, blockedMs: null, refusedClients: [], findings: [] };
@@ -9,5 +10,5 @@ test.each([
   ['é'.repeat(225), 0, "The server doesn't track the refusals of a lock with such a long name."],
 ])('the text claims no refusals for a time that is unknown: %#', (name, refusalsKnownMs, text) => {
   const lock = { ...facts, name, refusalsKnownMs };
-  expect(blockedTextOf(lock)).toContain(`1 client waits in the queue. ${text}`);
+  expect(blockedTextOf(lock, formatDuration)).toContain(`1 client waits in the queue. ${text}`);
 });

@@ -1,4 +1,5 @@
 import { asciiUpper, type ByteString } from '../../base/byte-string.ts';
+import { limits } from '../../base/limits.ts';
 import { holderOf } from '../../keyspace/grant.ts';
 import { splitAddress } from '../../keyspace/lease.ts';
 import { type Cause, findEnd, type LockEvent } from '../../keyspace/lock-history.ts';
@@ -25,7 +26,7 @@ export const khistory: Command = {
   runs: 'keys',
   execute(context, [, key = '', option, ...more]) {
     if (more.length > 0) return wrongArity('khistory');
-    if (option === undefined) return describeEvents(context, key);
+    if (option === undefined) return describeEvents(context, eventsOf(context, key));
     if (asciiUpper(option) !== 'DETAILS') return SYNTAX_ERROR;
     return hasDetails(context) ? describeMoment(context, key) : NOT_IN_SCRIPTS;
   },
@@ -45,8 +46,11 @@ function describeMoment(context: DetailsContext, key: ByteString): Reply {
   // Expires a lease that is due, before its events are read.
   keyspace.peek(db, key);
   const lock = partOf('lock', kget, 'DETAILS');
+  const events = eventsOf(context, key, true);
+  const sinceMs = completeSinceMs(context, events);
   return map({
-    events: describeEvents(context, key, true),
+    events: describeEvents(context, events),
+    ...(sinceMs > 0 && { 'events-since-ms': integer(toUnixMs(context, sinceMs)) }),
     ...lock,
     ...partOf('waiters', kwaiters),
     // Like KGET, a finding shows the clients of the key.
@@ -58,11 +62,26 @@ function describeMoment(context: DetailsContext, key: ByteString): Reply {
   });
 }
 
-function describeEvents(context: KeyContext, key: ByteString, hasUncommitted = false): Reply {
+function eventsOf(
+  context: KeyContext,
+  key: ByteString,
+  hasUncommitted = false,
+): readonly LockEvent[] {
   const { keyspace, db, meter } = context;
   const { committed, history, nowMs } = keyspace;
   const later = hasUncommitted ? { effects: keyspace.uncommittedEffects(), nowMs } : undefined;
-  const events = history.eventsOf(db, key, committed.find(db, key), meter, later);
+  return history.eventsOf(db, key, committed.find(db, key), meter, later);
+}
+
+/** Returns the log time after which none of the lock's events is missing; 0 if none is. */
+function completeSinceMs({ keyspace }: KeyContext, events: readonly LockEvent[]): number {
+  const isCut = events.length >= limits.lockEventCountMax;
+  // A grant is derived from a later event, so it may be older than events that were cut off.
+  const oldest = isCut ? events.find(({ kind }) => kind !== 'granted') : undefined;
+  return Math.max(keyspace.historySpan.sinceMs(), oldest?.atMs ?? 0);
+}
+
+function describeEvents(context: KeyContext, events: readonly LockEvent[]): Reply {
   return array(events.map((event) => describeEvent(context, event)));
 }
 

@@ -1,3 +1,4 @@
+import { splitAddress } from '../../base/address.ts';
 import { asciiUpper, type ByteString } from '../../base/byte-string.ts';
 import { isForceKeyword } from '../../base/force-reason.ts';
 import { limits } from '../../base/limits.ts';
@@ -266,17 +267,24 @@ function findPage(
   return 'kind' in step ? step : { ...step, position: page.cursor };
 }
 
-/** Returns whether the lock's name, or a holder's owner or client name, contains the text. */
+/**
+ * Returns whether the lock's name, or a holder's owner or client name, contains the text, or the
+ * text is a holder's address or host. A part of an address would match every search for a number.
+ */
 function mentions({ meter }: KeyContext, lease: Lease, search: string): boolean {
   const holds = isLock(lease) ? holdersOf(lease) : [{ ...lease, owner: '' }];
-  const texts = holds.flatMap((hold) => [
-    hold.owner.slice(0, limits.searchedOwnerBytesMax),
-    holderOf(hold)?.name ?? '',
-  ]);
-  return [lease.key, ...texts].some((text) => {
+  const contains = (text: ByteString): boolean => {
     meter.step(1 + Math.floor(text.length / searchedBytesPerStep));
     return searchTextOf(text).includes(search);
-  });
+  };
+  const isSearched = (hold: (typeof holds)[number]): boolean => {
+    const { name = '', peerAddress = '' } = holderOf(hold) ?? {};
+    if (contains(hold.owner.slice(0, limits.searchedOwnerBytesMax)) || contains(name)) return true;
+    if (!contains(peerAddress)) return false;
+    const address = searchTextOf(peerAddress);
+    return search === address || search === splitAddress(address).host;
+  };
+  return contains(lease.key) || holds.some(isSearched);
 }
 
 const searchedBytesPerStep = 32;

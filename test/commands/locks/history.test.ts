@@ -128,6 +128,19 @@ describe('KHISTORY with DETAILS', () => {
     expect(ask('KGET a DETAILS')).not.toHaveProperty('limit');
   });
 
+  test('says since when the events are complete, once a lock has too many', () => {
+    const { cluster, ask } = start();
+    const moments = Array.from({ length: limits.lockEventCountMax }, () => {
+      ask('KLOCK a me 60000');
+      cluster.run(10);
+      ask('KUNLOCK a me');
+      return ask('KHISTORY a DETAILS') as { events: Fields[]; 'events-since-ms'?: number };
+    });
+    expect(moments[0]).not.toHaveProperty('events-since-ms');
+    const last = moments.at(-1);
+    expect(last?.['events-since-ms']).toBe(last?.events[1]?.['time-ms']);
+  });
+
   test('describes a lock that was never held', () => {
     const empty = { events: [], lock: null, waiters: [], findings: [] };
     expect(start().ask('KHISTORY a details')).toEqual(empty);
@@ -145,6 +158,20 @@ test('KLOCKS with SEARCH finds names, owners and client names in any case', () =
   expect(['rePORT', 'aNN', 'MAIL'].map(find)).toEqual([['Ann'], ['Ann'], ['Ann']]);
   expect(['üB', 'BOB', 'bill'].map(find)).toEqual([['bob'], ['bob'], ['bob']]);
   expect(find('*')).toEqual([]);
+});
+
+test("KLOCKS with SEARCH finds a holder's address or host, but no part of them", () => {
+  const { clients, ask } = start();
+  ask('KLOCK a me 60000');
+  ask('KLOCK b me 60000 SHARED', clients.rival);
+  const { holders } = ask('KGET b') as { holders: Fields[] };
+  const find = (text: unknown) =>
+    (ask(`KLOCKS SEARCH ${text}`) as [string, Fields[]])[1].map(({ key }) => key).sort();
+  expect([holders[0]?.['client-address'], '10.0.0.2', '10'].map(find)).toEqual([
+    ['b'],
+    ['a', 'b'],
+    [],
+  ]);
 });
 
 test('KLOCKS with SEARCH reads only the start of a long value, which may be binary', () => {
