@@ -271,28 +271,38 @@ function findPage(
  * Returns whether the lock's name, or a holder's owner or client name, contains the text, or the
  * text is a holder's address or host. A part of an address would match every search for a number.
  */
-function mentions({ meter }: KeyContext, lease: Lease, search: string): boolean {
+function mentions({ meter }: KeyContext, lease: Lease, search: Search): boolean {
   const holds = isLock(lease) ? holdersOf(lease) : [{ ...lease, owner: '' }];
   const contains = (text: ByteString): boolean => {
     meter.step(1 + Math.floor(text.length / searchedBytesPerStep));
-    return searchTextOf(text).includes(search);
+    return (search.isBinary ? text : searchTextOf(text)).includes(search.text);
   };
   const isSearched = (hold: (typeof holds)[number]): boolean => {
     const { name = '', peerAddress = '' } = holderOf(hold) ?? {};
     if (contains(hold.owner.slice(0, limits.searchedOwnerBytesMax)) || contains(name)) return true;
     if (!contains(peerAddress)) return false;
     const address = searchTextOf(peerAddress);
-    return search === address || search === splitAddress(address).host;
+    return search.text === address || search.text === splitAddress(address).host;
   };
   return contains(lease.key) || holds.some(isSearched);
 }
 
 const searchedBytesPerStep = 32;
 
-/**
- * In lower case, a sigma depends on its place in the word. Bytes that aren't UTF-8 all look alike
- * here, because telling them apart takes ten times as long.
- */
+/** The text of `SEARCH`: its exact bytes if it is binary, and otherwise its `searchTextOf`. */
+interface Search {
+  readonly text: string;
+  readonly isBinary: boolean;
+}
+
+/** Decoding makes all bytes that aren't UTF-8 look alike, so a search for them compares bytes. */
+function searchOf(bytes: ByteString): Search {
+  const text = searchTextOf(bytes);
+  const isBinary = text.includes('\ufffd');
+  return { text: isBinary ? bytes : text, isBinary };
+}
+
+/** In lower case, a sigma depends on its place in the word. */
 function searchTextOf(text: ByteString): string {
   return Buffer.from(text, 'latin1').toString().toUpperCase();
 }
@@ -323,8 +333,7 @@ interface ListOptions {
   /** The options of SCAN. */
   readonly others: readonly ByteString[];
   readonly order: LockOrder | undefined;
-  /** See `searchTextOf`. */
-  readonly search: string | undefined;
+  readonly search: Search | undefined;
   /** The maximum number of locks of one page. */
   readonly limit: number | undefined;
 }
@@ -334,7 +343,7 @@ function parseListOptions(options: readonly ByteString[]): ListOptions | ErrorRe
   const others: ByteString[] = [];
   let order: LockOrder | undefined;
   let limit: number | undefined;
-  let search: string | undefined;
+  let search: Search | undefined;
   for (let at = 0; at < options.length;) {
     const word = asciiUpper(options[at] ?? '');
     const value = options[at + 1] ?? '';
@@ -347,7 +356,7 @@ function parseListOptions(options: readonly ByteString[]): ListOptions | ErrorRe
       if (order === undefined) return SYNTAX_ERROR;
     } else if (word === 'SEARCH') {
       if (search !== undefined || at + 1 === options.length) return SYNTAX_ERROR;
-      search = searchTextOf(value);
+      search = searchOf(value);
     } else if (word === 'LIMIT') {
       if (limit !== undefined) return SYNTAX_ERROR;
       limit = Number(parseInteger(value));

@@ -174,6 +174,12 @@ test("KLOCKS with SEARCH finds a holder's address or host, but no part of them",
   ]);
 });
 
+test("KLOCKS with SEARCH tells apart bytes that aren't UTF-8", () => {
+  const { ask } = start();
+  for (const key of ['id:\xff', 'id:\xfe']) ask(`KLOCK ${key} me 60000`);
+  expect(ask('KLOCKS SEARCH d:\xff')).toMatchObject(['0', [{ key: 'id:\xff' }]]);
+});
+
 test('KLOCKS with SEARCH reads only the start of a long value, which may be binary', () => {
   const { ask } = start();
   ask(`SET cache ${'\xff\xc3'.repeat(500)}early${'\xff'.repeat(100_000)}late PX 60000`);
