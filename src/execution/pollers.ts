@@ -1,8 +1,9 @@
 import type { ByteString } from '../base/byte-string.ts';
 import { limits } from '../base/limits.ts';
-import { keysOf, purposeOf } from '../commands/command.ts';
 import { commandsOf } from '../commands/connection/work.ts';
 import { findLockCall } from '../commands/locks/locks.ts';
+import type { Lease } from '../keyspace/lease.ts';
+import { keysOfCall, purposeOfCall, wouldAcquire } from '../policies/verdict/dry-run.ts';
 import type { PartitionContext } from './partition-map.ts';
 import { PolledLock } from './polled-lock.ts';
 import type { Request } from './request.ts';
@@ -92,7 +93,7 @@ export class Pollers {
       const lease = lock && keyspace.findStored(db, key);
       if (lock === undefined || lease === undefined) continue;
       lock.noteServed(partition.monotonicMs);
-      if (lock.starvation !== undefined) policies.pollersPassed(lease, lock.starvation);
+      if (lock.starvation) policies.doctor.pollersPassed(keyspace, lease, lock.starvation);
     }
   }
 
@@ -102,37 +103,33 @@ export class Pollers {
    * @param lastToken the partition's last token before it ran
    */
   noteRun(request: Request, lastToken: number): void {
-    const { commands, keyspace, partition, policies, queue } = this.#context;
+    const context = this.#context;
+    const { keyspace, partition, queue } = context;
     const { hasChangedKey } = keyspace;
     const refusals = keyspace.encounters.filter(({ kind }) => kind === 'refusal');
     const mayHaveTaken = keyspace.lastToken > lastToken && !this.isEmpty;
     if (hasChangedKey && refusals.length === 0 && !mayHaveTaken) return;
-    // Dry runs are outside the time limit, so a request gets only a few.
-    let dryRunsLeft = limits.dryRunCountMax;
-    for (const { db, args } of commandsOf(request.work)) {
-      const command = commands.find(args);
-      if (command === undefined) continue;
-      const isIdleScript = !hasChangedKey && purposeOf(command, args) === 'script';
-      for (const key of keysOf(command, args) ?? []) {
-        const name = nameOf({ db, key });
-        const lock = this.#locks.get(name);
-        const waiting = queue.find(db, key);
-        const lease = (lock ?? waiting) && keyspace.findStored(db, key);
+    const calls = commandsOf(request.work);
+    const refused: Lease[] = [];
+    const held: Lease[] = [];
+    for (const call of calls) {
+      for (const key of keysOfCall(context, call)) {
+        const lock = this.#locks.get(nameOf({ db: call.db, key }));
+        const waiting = queue.find(call.db, key);
+        const lease = (lock ?? waiting) && keyspace.findStored(call.db, key);
         if (lease === undefined) continue;
         if (lease.token > lastToken) {
           lock?.noteTaken();
           if (waiting !== undefined) this.resume(waiting);
-          continue;
-        }
-        // A script has its own way to refuse, and may as well be a monitor or check a token.
-        const isRefused =
-          refusals.some((refusal) => refusal.lease.key === key) ||
-          (isIdleScript &&
-            dryRunsLeft-- > 0 &&
-            policies.wouldAcquire(this.#context, { db, args }, lease));
-        if (!isRefused || this.isLastTry(request, waiting)) continue;
-        (lock ?? this.#add(name)).noteRefused(partition.monotonicMs);
+        } else (refusals.some((it) => it.lease.key === key) ? refused : held).push(lease);
       }
+    }
+    // A script has its own way to refuse, and may as well be a monitor or check a token.
+    const idle = hasChangedKey ? [] : calls.filter((it) => purposeOfCall(context, it) === 'script');
+    for (const lease of [...refused, ...wouldAcquire(context, idle, held)]) {
+      if (this.isLastTry(request, queue.find(lease.db, lease.key))) continue;
+      const name = nameOf(lease);
+      (this.#locks.get(name) ?? this.#add(name)).noteRefused(partition.monotonicMs);
     }
     this.#timedOut.delete(findOwner(request) ?? '');
   }

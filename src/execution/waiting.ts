@@ -353,7 +353,7 @@ function reportFailure({ keyspace, policies }: PartitionContext, request: Waitin
   if (command.wait?.ownerOf === undefined || isStandby(request)) return;
   for (const key of keysOfWait(request)) {
     const lease = keyspace.findStored(work.db, key);
-    if (lease !== undefined) policies.waitFailed(lease, work.caller, ticket.sinceMs);
+    if (lease) policies.doctor.waitFailed(keyspace, lease, work.caller, ticket.sinceMs);
   }
 }
 

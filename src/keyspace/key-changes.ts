@@ -52,11 +52,6 @@ export function flushesOf({ effects }: Keyspace, firstEffect: number): readonly 
   return effects.slice(firstEffect).flatMap((effect) => (effect.kind === 'flush' ? effect.db : []));
 }
 
-/** Returns whether the request has deleted the key, or has removed elements and set none. */
-export function isRemoval({ after, elements }: KeyChange): boolean {
-  return after === undefined || elements?.after.length === 0;
-}
-
 /** Returns whether the key now expires sooner. */
 export function isShortened({ before, after }: KeyChange): boolean {
   // A lock with several holders expires with its last one, not at `expiresAtMs`.

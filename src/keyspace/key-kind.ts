@@ -3,8 +3,8 @@ import { counterId, isGrantOf, isRateLimit, requestIdOf } from './grant.ts';
 import { type Lease, NEVER } from './lease.ts';
 
 /*
- * Tells locks from other keys, for operators. A key is a lock unless its lease shows otherwise,
- * because clients also take locks with a plain SET or HSET.
+ * Tells locks from other keys, for operators and for the policies' safety rules. A key is a lock
+ * unless its lease shows otherwise, because clients also take locks with a plain SET or HSET.
  */
 
 /** `data` is a list or the state of a rate limit. Neither has an owner. */

@@ -1,12 +1,15 @@
 import { describe, expect, onTestFinished, test, vi } from 'vitest';
 import { limits } from '../../src/base/limits.ts';
-import { DryRun } from '../../src/policies/doctor/dry-run.ts';
+import { Attempt } from '../../src/commands/attempt.ts';
 import { type Answer, type Client, plainReply } from '../harness/small-client.ts';
 import { SmallCluster, tickMs } from '../harness/small-cluster.ts';
 
 const acquireScript = `if redis.call('exists', KEYS[1]) == 0 then
   redis.call('hset', KEYS[1], ARGV[1], 1) redis.call('pexpire', KEYS[1], 60000) return 1 end
   return 0`;
+
+const acquireBoth = `if redis.call('exists', KEYS[1], KEYS[2]) > 0 then return 0 end
+  redis.call('mset', KEYS[1], ARGV[1], KEYS[2], ARGV[1]) return 1`;
 
 /** The requests of a client that polls, which acquire and release the lock `a`. */
 const styles = {
@@ -25,6 +28,10 @@ const styles = {
   script: (owner: string) => [
     ['EVAL', acquireScript, '1', 'a', owner],
     ['DEL', 'a'],
+  ],
+  'script for two locks': (owner: string) => [
+    ['EVAL', acquireBoth, '2', 'a', 'b', owner],
+    ['DEL', 'a', 'b'],
   ],
   semaphore: (owner: string) => [
     ['KLOCK', 'a', owner, '60000', 'LIMIT', '2'],
@@ -239,17 +246,22 @@ describe("the pollers' turn", () => {
   });
 });
 
-test('a transaction of many idle scripts on a lock with a queue costs only a few dry runs', () => {
+test('a script that polls for two locks with a queue gets its turns', () => {
+  const load = { intervalMs: 100, style: 'script for two locks', wait: 'KMLOCK' } as const;
+  expect(compete(load).pollerCount).toBeGreaterThan(5);
+});
+
+test('a transaction of many idle scripts on a lock with a queue costs one dry run', () => {
   const cluster = new SmallCluster().lead(1);
   const [holder, waiter, monitor] = [1, 1, 1].map((id) => cluster.node(id).open());
   holder?.say('KLOCK a holder 60000');
   waiter?.say(waits.KLOCK('waiter'));
   cluster.run(100);
-  const wouldAcquire = vi.spyOn(DryRun.prototype, 'wouldAcquire');
-  onTestFinished(() => wouldAcquire.mockRestore());
+  const dryRun = vi.spyOn(Attempt.prototype, 'postponing');
+  onTestFinished(() => dryRun.mockRestore());
   monitor?.say('MULTI');
   for (let count = 0; count < 100; count += 1) monitor?.run('EVAL', 'return 1', '1', 'a');
   monitor?.say('EXEC');
   cluster.run(100);
-  expect(wouldAcquire).toHaveBeenCalledTimes(limits.dryRunCountMax);
+  expect(dryRun).toHaveBeenCalledOnce();
 });

@@ -310,7 +310,7 @@ export const lateMutants: readonly Mutant[] = [
     to: 'false',
   }),
   locked('hung-up-store-dropped', 'a plain SET is dropped because its client has hung up', {
-    file: rule,
+    file: 'src/policies/verdict/verdict.ts',
     from: 'before === undefined && isAcquired(after)',
     to: 'before === undefined',
   }),
@@ -321,7 +321,7 @@ export const lateMutants: readonly Mutant[] = [
   }),
   locked('late-removal-overtakes', 'a late release makes the next late acquisition fail', {
     file: writes,
-    from: 'late !== undefined && isRemoval(change)',
+    from: "late !== undefined && verdictOf(change) === 'removed'",
     to: 'false',
   }),
   {

@@ -27,23 +27,23 @@ export const recoveryMutants: readonly Mutant[] = [
     to: 'const { work, changes } = run; if (run.lockedMs > 0) return true;',
   }),
   mutant('recovery-passes-lists', 'a list takes a lock in the first minute', {
-    file: 'src/policies/recovery/first-minute.ts',
-    from: 'isRateLimit(after)',
-    to: 'after.type === "list"',
+    file: 'src/policies/verdict/verdict.ts',
+    from: "if (after?.type !== 'string')",
+    to: "if (after?.type === 'list') return true; if (after?.type !== 'string')",
   }),
   mutant('recovery-passes-counts', 'HINCRBY takes a lock in the first minute', {
-    file: 'src/policies/recovery/first-minute.ts',
-    from: "after.type !== 'string' || ",
-    to: '',
+    file: 'src/policies/verdict/verdict.ts',
+    from: "after?.type !== 'string'",
+    to: '!after',
   }),
   mutant('recovery-refuses-counters', 'the first minute refuses INCR', {
-    file: 'src/policies/recovery/first-minute.ts',
+    file: 'src/policies/verdict/verdict.ts',
     from: 'isGrantOf(after, counterId)',
     to: 'false',
   }),
   mutant('recovery-refuses-extensions', 'the first minute refuses a new expiry', {
     file: 'src/policies/recovery/request-run.ts',
-    from: '!movesOnlyExpiry(change)',
+    from: "verdictOf(change) !== 'extended'",
     to: 'true',
   }),
   mutant('recovery-refuses-unlocks', 'the first minute refuses an inner unlock and a renewal', {

@@ -17,8 +17,9 @@ import {
 } from '../../keyspace/lease.ts';
 import type { Cause } from '../../keyspace/lock-history.ts';
 import { endsEarlier, type LeaseChange, type LockWatcher } from '../../keyspace/lock-watcher.ts';
+import type { PolicyContext } from '../context.ts';
 import { ExtensionTable, RefusalTable } from './activity.ts';
-import type { ClientWork, CommandRunner } from './call.ts';
+import type { ClientWork } from './call.ts';
 import {
   type Client,
   clientOf,
@@ -153,11 +154,11 @@ export class Doctor implements LockWatcher, DoctorState {
     keyspace: Keyspace,
     work: ClientWork,
     earliestMs: number,
-    runner: CommandRunner,
+    context: PolicyContext,
     redlock?: RedlockReport,
   ): void {
     if (work.caller.peerAddress === '') return;
-    new Examination(this, keyspace, work, earliestMs, runner).run(redlock);
+    new Examination(this, keyspace, work, earliestMs, context).run(redlock);
   }
 
   /** Counts a wait that has ended without its lock as a refusal. */

@@ -8,14 +8,10 @@ import type { Keyspace } from '../../keyspace/keyspace.ts';
 import { type Lease, leaseOfHold, NEVER } from '../../keyspace/lease.ts';
 import type { Purpose } from '../../keyspace/lock-watcher.ts';
 import { type Change, changeBetween, type Encounter } from '../../keyspace/lock-watcher.ts';
+import type { PolicyContext } from '../context.ts';
+import { type Intent, intentsOf, keysOfCall, purposeOfCall } from '../verdict/dry-run.ts';
 import type { RefusalTable } from './activity.ts';
-import {
-  type Call,
-  type ClientWork,
-  type CommandRunner,
-  hasComparison,
-  type Intent,
-} from './call.ts';
+import { type Call, type ClientWork, hasComparison } from './call.ts';
 import { findAcquirer, isSameClient, isSameProcess, type Sender, senderOf } from './client.ts';
 import type { Copies, FindLease } from './copies.ts';
 import { type Habits, isRegular } from './habits.ts';
@@ -76,7 +72,7 @@ export class Examination {
   readonly #work: ClientWork;
   readonly #earliestMs: number;
   readonly #calls: readonly Call[];
-  readonly #runner: CommandRunner;
+  readonly #context: PolicyContext;
   /** Most requests have one call, and several cases ask for its purpose. */
   readonly #firstPurpose: Purpose;
   // These are created on demand, because an ordinary lock or release needs none of them.
@@ -91,16 +87,16 @@ export class Examination {
     keyspace: Keyspace,
     work: ClientWork,
     earliestMs: number,
-    runner: CommandRunner,
+    context: PolicyContext,
   ) {
     this.state = state;
     this.keyspace = keyspace;
     this.#work = work;
     this.#earliestMs = earliestMs;
     this.#calls = work.kind === 'command' ? [work] : work.queue;
-    this.#runner = runner;
+    this.#context = context;
     const first = this.#calls[0];
-    this.#firstPurpose = first === undefined ? 'none' : runner.purposeOf(first);
+    this.#firstPurpose = first === undefined ? 'none' : purposeOfCall(context, first);
   }
 
   get sender(): Sender {
@@ -110,7 +106,9 @@ export class Examination {
 
   /** The log time at which the request reached the cluster. Any later delay isn't its client's. */
   get arrivalMs(): number {
-    return this.keyspace.nowMs - this.#runner.msSince(this.#earliestMs);
+    return (
+      this.keyspace.nowMs - Math.max(0, this.#context.partition.monotonicMs - this.#earliestMs)
+    );
   }
 
   /** Returns whether one of the owners is an argument of the request. */
@@ -468,7 +466,7 @@ export class Examination {
 
   /** Returns the leases of the call's keys; none if it has more keys than a group of locks. */
   #findLocksOf(call: Call): readonly Lease[] {
-    const keys = this.#runner.keysOf(call);
+    const keys = keysOfCall(this.#context, call);
     if (keys.length > limits.lockGroupCountMax) return [];
     return keys.flatMap((key) => this.keyspace.findStored(call.db, key) ?? []);
   }
@@ -478,7 +476,7 @@ export class Examination {
   #examineRead(call: Call): void {
     const { keyspace, state } = this;
     const { db } = call;
-    for (const key of this.#runner.keysOf(call).slice(0, limits.observationCountMax)) {
+    for (const key of keysOfCall(this.#context, call).slice(0, limits.observationCountMax)) {
       const lease = keyspace.findStored(db, key);
       const reading = { token: lease?.token ?? 0, atMs: keyspace.nowMs };
       state.recent.noteReading(this.#work.caller, key, reading);
@@ -510,7 +508,7 @@ export class Examination {
     const { recent } = this.state;
     if (!recent.hasReadings) return;
     const { db } = call;
-    for (const key of this.#runner.keysOf(call).slice(0, limits.observationCountMax)) {
+    for (const key of keysOfCall(this.#context, call).slice(0, limits.observationCountMax)) {
       if (!recent.hasMissed(this.sender, { db, key }, this.keyspace.nowMs)) continue;
       const lease = this.keyspace.findStored(db, key);
       if (lease === undefined || !isAcquired(lease)) continue;
@@ -535,7 +533,7 @@ export class Examination {
   #examineBlindCall(call: Call, action: 'release' | 'extend'): void {
     if (!this.#mayMeetLapses) return;
     const { db } = call;
-    for (const key of this.#runner.keysOf(call)) {
+    for (const key of keysOfCall(this.#context, call)) {
       if (this.state.lapses.find(key) === undefined) continue;
       // If the call has met a lease, it has been examined as an encounter.
       const isMiss = !this.#report.hasJudged(key) && this.#findMetLease({ db, key }) === undefined;
@@ -576,7 +574,7 @@ export class Examination {
     if (this.#dryRunCount === limits.dryRunCountMax) return;
     this.#dryRunCount += 1;
     const leases = named.map(({ lease }) => lease);
-    const intents = this.#runner.runDry(call, leases);
+    const intents = intentsOf(this.#context, call, leases);
     for (const [at, lapse] of named.entries()) {
       this.#judgeIntent(call, lapse, intents[at] ?? 'nothing');
     }
@@ -585,7 +583,7 @@ export class Examination {
   #findNamedLapses(call: Call): readonly Lapse[] {
     const { db, args } = call;
     const named: Lapse[] = [];
-    for (const key of this.#runner.keysOf(call)) {
+    for (const key of keysOfCall(this.#context, call)) {
       const known = this.state.lapses.find(key);
       if (known === undefined || this.#reporter?.hasJudged(key) === true) continue;
       // Most calls name none of the owners, and need no look at each lapse.
@@ -661,7 +659,7 @@ export class Examination {
   }
 
   #purposeOf(call: Call): Purpose {
-    return call === this.#calls[0] ? this.#firstPurpose : this.#runner.purposeOf(call);
+    return call === this.#calls[0] ? this.#firstPurpose : purposeOfCall(this.#context, call);
   }
 
   /** Returns whether one of the request's calls has this purpose. */

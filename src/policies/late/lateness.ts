@@ -1,15 +1,14 @@
 import type { ByteString } from '../../base/byte-string.ts';
 import type { Work } from '../../commands/connection/work.ts';
 import { NOTHING_WRITTEN } from '../../commands/context.ts';
-import { isAcquired } from '../../keyspace/grant.ts';
-import { findHold } from '../../keyspace/holders.ts';
 import { changesOf, flushesOf, isShortened, type KeyChange } from '../../keyspace/key-changes.ts';
 import { isInteger, kindOf } from '../../keyspace/key-kind.ts';
 import type { Keyspace } from '../../keyspace/keyspace.ts';
 import { type ErrorReply, ownError, type Reply } from '../../resp/reply.ts';
 import * as redisson from '../../workarounds/redisson.ts';
 import type { PolicyContext } from '../context.ts';
-import { DryRun } from '../doctor/dry-run.ts';
+import { intentsOf } from '../verdict/dry-run.ts';
+import { addsHolder, verdictOf } from '../verdict/verdict.ts';
 import { type DelayedRequest, findLateMark } from './delay.ts';
 import type { Late, Meanwhile, RecentWrites } from './recent-writes.ts';
 import { findTakenReply } from './taken-locks.ts';
@@ -126,12 +125,12 @@ function onlyExtends(context: PolicyContext, work: Work, firstEffect: number): b
   if (work.kind !== 'command') return false;
   const changes = changesOf(context.keyspace, firstEffect);
   const extended = changes.flatMap((change) => {
-    const { before, after } = change;
-    const isKept = before?.type === 'string' && after?.token === before.token;
+    const { before } = change;
+    const isKept = before?.type === 'string' && verdictOf(change) === 'extended';
     return isKept && !isShortened(change) ? [before] : [];
   });
   if (extended.length === 0 || extended.length < changes.length) return false;
-  const intents = new DryRun(context).runDry(work, extended);
+  const intents = intentsOf(context, work, extended);
   return intents.length > 0 && intents.every((intent) => intent === 'extend');
 }
 
@@ -228,17 +227,14 @@ function keepNewerExpiry(keyspace: Keyspace, change: KeyChange, meanwhile: Meanw
   if (isShortened(change) && meanwhile.wroteKey(change)) keyspace.setExactExpiry(after, before);
 }
 
-function takesFreeLock({ before, after, elements, intent }: KeyChange): boolean {
+function takesFreeLock(change: KeyChange): boolean {
+  const { after, intent } = change;
   if (after === undefined || kindOf(after) !== 'lock') return false;
-  // A Redlock library takes each node for a server on which the lock is still free.
-  if (intent === 'acquire') return true;
-  // KLOCK has granted a permit of a semaphore, or has admitted a further reader.
-  if (after.type === 'holders') {
-    return elements?.after.some((owner) => !before || !findHold(before, owner)) === true;
-  }
+  // A Redlock library takes each node for a server on which the lock is still free, and KLOCK
+  // grants a permit of a semaphore, or admits a further reader, although the key exists.
+  if (intent === 'acquire' || after.type === 'holders') return addsHolder(change);
   // `SET hits 0 NX EX 60` starts a counter, which a pool may increment on another connection.
-  if (after.type === 'string' && isInteger(after.value)) return false;
-  return before === undefined && isAcquired(after);
+  return verdictOf(change) === 'acquired' && !(after.type === 'string' && isInteger(after.value));
 }
 
 /** An item that is pushed is new, even if the list has had an equal one, so it isn't included. */

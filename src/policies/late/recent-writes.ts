@@ -6,10 +6,11 @@ import { commandsOf, type Work } from '../../commands/connection/work.ts';
 import { findChangedElements } from '../../keyspace/collections/changed-elements.ts';
 import { collectionOf } from '../../keyspace/collections/packed.ts';
 import type { AppliedEffect } from '../../keyspace/effect.ts';
-import { changesOf, flushesOf, isRemoval, type KeyChange } from '../../keyspace/key-changes.ts';
+import { changesOf, flushesOf, type KeyChange } from '../../keyspace/key-changes.ts';
 import { hashKey } from '../../keyspace/key-index.ts';
 import type { Keyspace } from '../../keyspace/keyspace.ts';
 import type { Lease, Place } from '../../keyspace/lease.ts';
+import { verdictOf } from '../verdict/verdict.ts';
 import type { LateMark } from './delay.ts';
 import {
   begunHolds,
@@ -356,7 +357,7 @@ function overtakesNoOther(late: Late | undefined, changes: readonly KeyChange[])
   return changes.every((change) => {
     // A list's first release only shortens the lease, and needs the one that a paused node keeps.
     if (change.intent === 'partial-release') return true;
-    return late !== undefined && isRemoval(change);
+    return late !== undefined && verdictOf(change) === 'removed';
   });
 }
 

@@ -1,14 +1,14 @@
-import { counterId, hasImpliedExpiry, isAcquired, isGrantOf } from '../../keyspace/grant.ts';
+import { counterId, hasImpliedExpiry, isGrantOf } from '../../keyspace/grant.ts';
 import type { KeyChange } from '../../keyspace/key-changes.ts';
 import { kindOf } from '../../keyspace/key-kind.ts';
 import type { Keyspace } from '../../keyspace/keyspace.ts';
 import { NEVER } from '../../keyspace/lease.ts';
-import type { PolicyContext } from '../context.ts';
-import { addsElement, changesOnFreeKeys, type RequestRun } from './request-run.ts';
+import { addsHolder } from '../verdict/verdict.ts';
+import type { RequestRun } from './request-run.ts';
 
 /*
  * Finds out whether a request has acquired a lock, and for how long. KLOCK and KMLOCK say so
- * themselves. Every other request is judged by what it has made of its keys.
+ * themselves. Every other request is judged by the verdicts on its changes.
  */
 
 /**
@@ -17,11 +17,10 @@ import { addsElement, changesOnFreeKeys, type RequestRun } from './request-run.t
  * @param allowedMs leases up to this length don't matter to the caller, so they aren't examined
  */
 export function longestAcquisitionMs(
-  context: PolicyContext,
+  keyspace: Keyspace,
   run: RequestRun,
   allowedMs: number,
 ): number {
-  const { keyspace } = context;
   const { isCompound, lockedMs } = run;
   // A single command of Redis acquires only a free string, and sets no expiry on a collection.
   const leased = run.changes.filter(
@@ -31,7 +30,7 @@ export function longestAcquisitionMs(
       (isCompound || change.after?.type === 'string'),
   );
   const mayReenter = isCompound && leased.some(({ before }) => before !== undefined);
-  const onFreeKeys = mayReenter ? changesOnFreeKeys(context, run).filter(leavesLease) : [];
+  const onFreeKeys = mayReenter ? run.changesOnFreeKeys().filter(leavesLease) : [];
   const ownMs = longestTtlOf(keyspace, onFreeKeys.filter(addsHolder));
   // This is the request's own time, whereas a shared key lasts as long as its last holder.
   if (ownMs > 0) return Math.max(lockedMs, ownMs);
@@ -48,14 +47,6 @@ function leavesLease({ after, intent }: KeyChange): boolean {
   const isCounter = intent === 'increment' || isGrantOf(after, counterId);
   // Only KLOCK adds to a lock with several holders.
   return kindOf(after) === 'lock' && !isCounter && after.type !== 'holders';
-}
-
-function addsHolder(change: KeyChange): boolean {
-  const { before, after, intent } = change;
-  // A further Redlock vote is an acquisition for its library.
-  if (intent === 'acquire') return true;
-  if (after?.type === 'string') return before === undefined && isAcquired(after);
-  return before === undefined || addsElement(change);
 }
 
 /** A plain SET acquires a lock if WATCH has made sure that the key is still free. */

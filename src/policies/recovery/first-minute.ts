@@ -1,10 +1,10 @@
 import type { ByteString } from '../../base/byte-string.ts';
 import { isHoldRecord } from '../../base/minimum-hold.ts';
-import { counterId, isGrantOf, isRateLimit } from '../../keyspace/grant.ts';
-import { isRemoval, type KeyChange } from '../../keyspace/key-changes.ts';
+import type { KeyChange } from '../../keyspace/key-changes.ts';
 import { NEVER } from '../../keyspace/lease.ts';
 import type { PolicyContext } from '../context.ts';
-import { addsElement, changesOnFreeKeys, type RequestRun } from './request-run.ts';
+import { isCounting, verdictOf } from '../verdict/verdict.ts';
+import type { RequestRun } from './request-run.ts';
 
 /*
  * Almost any write can take a lock: SETNX, GETSET, HSETNX, a score, an item of a list. So the first
@@ -23,20 +23,16 @@ export function passesFirstMinute(context: PolicyContext, run: RequestRun): bool
     return writes.every((change) => isPlainUnlockOrExtension(change, name, work.args));
   }
   // python-redis-lock deletes its lock, and pushes an item to a list to wake a waiter.
-  const releases = changes.some((change) => isRemoval(change) && change.before?.type !== 'list');
+  const releases = changes.some((it) => verdictOf(it) === 'removed' && it.before?.type !== 'list');
   const isAllowed = (change: KeyChange): boolean =>
-    keepsOwners(change) || (releases && change.after?.type === 'list');
+    verdictOf(change) === 'updated' || (releases && change.after?.type === 'list');
   // An unlock or an extension needs a holder, so it writes nothing if its keys are free.
-  return writes.every(isAllowed) && !changesOnFreeKeys(context, run).some(mayTakeLock);
+  return writes.every(isAllowed) && !run.changesOnFreeKeys().some(mayTakeLock);
 }
 
 export function mayTakeLock(change: KeyChange): boolean {
-  const { key, after, intent } = change;
-  if (after === undefined || isRemoval(change)) return false;
   // `fencepost run` notes the end of its job in that record, instead of an unlock.
-  if (isRateLimit(after) || isHoldRecord(key)) return false;
-  // A number in a hash is no plain counter, because reentrant locks count their holds there.
-  return after.type !== 'string' || !(intent === 'increment' || isGrantOf(after, counterId));
+  return verdictOf(change) !== 'removed' && !isCounting(change) && !isHoldRecord(change.key);
 }
 
 /** Judges a command outside scripts and transactions, which says itself what it is for. */
@@ -48,9 +44,8 @@ function isPlainUnlockOrExtension(
   if (name === 'set') return renewsString(change, args.slice(3));
   const lowersCount = name === 'hincrby' && Number(args[3]) < 0;
   // A permit of a semaphore has its expiry in its score.
-  return (
-    (lowersCount || name === 'zadd' || change.after?.type === 'holders') && keepsOwners(change)
-  );
+  const mayRenew = name === 'zadd' || change.after?.type === 'holders';
+  return (lowersCount || mayRenew) && verdictOf(change) === 'updated';
 }
 
 /** ShedLock extends with `SET … XX PX`, and has the current time in its value. */
@@ -59,15 +54,4 @@ function renewsString({ before, after }: KeyChange, options: readonly ByteString
   const expires = [before, after].every((it) => it?.type === 'string' && it.expiresAtMs !== NEVER);
   // With GET, the command can take over a stale lock, like GETSET.
   return expires && has('XX') && !has('GET');
-}
-
-/**
- * Returns whether a collection has gained no owner. A change of scores or counts keeps the token.
- * Another value in a field may be a new owner, unless a holder has left: the unlock of Redisson's
- * writer sets the field `mode` for the reader that remains.
- */
-function keepsOwners(change: KeyChange): boolean {
-  const { before, after, elements } = change;
-  if (elements === undefined || after?.type === 'list' || addsElement(change)) return false;
-  return after?.token === before?.token || elements.after.length < elements.before.length;
 }

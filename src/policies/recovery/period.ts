@@ -82,7 +82,7 @@ export class RecoveryPeriod {
     if (!('caller' in work) || work.caller.name === importClientName) return undefined;
     const elapsedMs = keyspace.nowMs - beginMs;
     const run = runOf(context, work, firstEffect);
-    const ttlMs = longestAcquisitionMs(context, run, elapsedMs);
+    const ttlMs = longestAcquisitionMs(keyspace, run, elapsedMs);
     const isTooSoon = elapsedMs < limits.recoveryMinuteMs && !passesFirstMinute(context, run);
     const safeMs = Math.max(ttlMs, isTooSoon ? limits.recoveryMinuteMs : 0);
     if (safeMs <= elapsedMs) return undefined;

@@ -1,5 +1,3 @@
-import { Attempt } from '../../commands/attempt.ts';
-import { keysOf } from '../../commands/command.ts';
 import {
   type CommandWork,
   commandsOf,
@@ -9,16 +7,10 @@ import { changesOf, type KeyChange } from '../../keyspace/key-changes.ts';
 import type { Keyspace } from '../../keyspace/keyspace.ts';
 import * as redisson from '../../workarounds/redisson.ts';
 import type { PolicyContext } from '../context.ts';
+import { keysOfCall, runDry } from '../verdict/dry-run.ts';
+import { verdictOf } from '../verdict/verdict.ts';
 
-/*
- * The facts by which a recovery period judges a request.
- *
- * The changes alone aren't always enough: Symfony's scripts acquire and extend a lock with the same
- * ZADD. So a request can run again with its keys free, where an acquisition takes the lock, and an
- * extension or a release doesn't.
- */
-
-/** A request that has just run, and can still be rolled back. */
+/** The facts by which a recovery period judges a request that can still be rolled back. */
 export interface RequestRun {
   readonly work: CommandWork | TransactionWork;
   /** Whether it is a script or a transaction. */
@@ -27,66 +19,36 @@ export interface RequestRun {
   readonly lockedMs: number;
   /** Leaves out the changes that work throughout the period. */
   readonly changes: readonly KeyChange[];
+  /** Returns the changes of a dry run with the request's keys free. Only the first call runs it. */
+  changesOnFreeKeys(): readonly KeyChange[];
 }
 
 /** @param firstEffect the position of the request's first effect in the turn */
 export function runOf(
-  { keyspace, commands }: PolicyContext,
+  context: PolicyContext,
   work: RequestRun['work'],
   firstEffect: number,
 ): RequestRun {
+  const { keyspace, commands } = context;
   const isCompound = work.kind === 'transaction' || commands.find(work.args)?.group === 'scripting';
+  // Redisson doesn't tell a holder that its extension has failed, so a refusal gives two holders.
   // A further Redlock vote leaves the key as it is, but SET NX is never meant as an extension.
   const changes = clientChangesOf(keyspace, firstEffect).filter(
-    (change) => !movesOnlyExpiry(change) || (change.intent === 'acquire' && !isCompound),
+    (change) => verdictOf(change) !== 'extended' || (change.intent === 'acquire' && !isCompound),
   );
-  return { work, isCompound, lockedMs: keyspace.lockedMs, changes };
-}
-
-/**
- * Runs the request again with its keys free, rolls that back, and returns the changes. The run
- * counts towards the request's time limit.
- */
-export function changesOnFreeKeys(context: PolicyContext, run: RequestRun): readonly KeyChange[] {
-  const { keyspace, commands, caller, db: ownDb, nodeId, isEphemeral } = context;
-  const calls = commandsOf(run.work).flatMap(({ db, args }) => {
-    const command = commands.find(args);
-    return command?.runs === 'keys' ? [{ db, args, command }] : [];
-  });
-  const attempt = new Attempt(context);
-  return attempt.postponing(() => {
-    attempt.begin();
-    try {
-      for (const { db, key } of run.changes) keyspace.stage(db, key, undefined);
-      for (const { db, args, command } of calls) {
-        for (const key of keysOf(command, args) ?? []) keyspace.stage(db, key, undefined);
-      }
-      const { effectCount } = keyspace;
-      for (const { db, args, command } of calls) {
-        // Node 0 has no votes.
-        command.execute(context.enter(caller, db, 'dry-run', '', 0, false), args);
-      }
-      return clientChangesOf(keyspace, effectCount);
-    } finally {
-      attempt.discard();
-      Object.assign(context, { db: ownDb, nodeId, isEphemeral });
-    }
-  });
-}
-
-/** Returns whether a collection has an element whose name it didn't have before. */
-export function addsElement({ elements }: KeyChange): boolean {
-  const kept = new Set(elements?.before);
-  return elements?.after.some((name) => !kept.has(name)) === true;
+  let onFreeKeys: readonly KeyChange[] | undefined;
+  const changesOnFreeKeys = (): readonly KeyChange[] => {
+    const calls = commandsOf(work);
+    const named = calls.flatMap((it) => keysOfCall(context, it).map((key) => ({ db: it.db, key })));
+    const free = [...changes, ...named];
+    onFreeKeys ??= runDry(context, calls, { free }, (first) => clientChangesOf(keyspace, first));
+    return onFreeKeys;
+  };
+  return { work, isCompound, lockedMs: keyspace.lockedMs, changes, changesOnFreeKeys };
 }
 
 export function clientChangesOf(keyspace: Keyspace, firstEffect: number): readonly KeyChange[] {
   return changesOf(keyspace, firstEffect).filter(
     ({ db, key }) => !keyspace.committed.isHidden(db) && !redisson.storesReply(key),
   );
-}
-
-/** Redisson doesn't tell a holder that its extension has failed, so a refusal gives two holders. */
-function movesOnlyExpiry({ before, after, elements }: KeyChange): boolean {
-  return after !== undefined && after.token === before?.token && elements === undefined;
 }
