@@ -139,9 +139,10 @@ const releaseAll: NativeScript = (keyspace, db, keys, argv, calls) => {
   let count = 0;
   for (const key of keys) {
     calls.commandReplaced('get');
-    if (keyspace.read(db, key)?.value !== owner) continue;
+    const lease = keyspace.read(db, key);
+    if (lease?.value !== owner) continue;
     calls.commandReplaced('del');
-    keyspace.delete(db, key);
+    keyspace.delete(db, key, lease);
     count += 1;
   }
   return integer(count);

@@ -78,7 +78,7 @@ export class VoteMask implements KeyMask {
   readonly request: LockRequest;
   readonly view: View;
   readonly arrival: Arrival;
-  readonly usedKeys: UsedKey[] = [];
+  usedKeys: UsedKey[] = [];
   /** Most requests have one key, and need no index. */
   #byId: Map<ByteString, UsedKey> | undefined = undefined;
   readonly #first: VoteMask | undefined;
@@ -175,7 +175,9 @@ export class VoteMask implements KeyMask {
     const used = { db, key, real, tally, isDisputed, isCopy, shown, copy, isWritten: false };
     if (this.usedKeys.length === 1) this.#byId = new Map(this.usedKeys.map((it) => [idOf(it), it]));
     this.#byId?.set(idOf(used), used);
-    this.usedKeys.push(used);
+    // The first `push` would reserve room for 17 keys.
+    if (this.usedKeys.length === 0) this.usedKeys = [used];
+    else this.usedKeys.push(used);
     return used;
   }
 
