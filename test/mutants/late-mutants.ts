@@ -485,6 +485,13 @@ export const lateMutants: readonly Mutant[] = [
       'true ?',
     ],
     [
+      'inherited-lease-reads-nil',
+      'an acquisition gets nil for an older lease whose end a new leader has only learned',
+      'src/policies/hooks.ts',
+      'else if (previous !== undefined &&',
+      'if (previous !== undefined &&',
+    ],
+    [
       'own-lease-reads-nil',
       'an acquisition gets nil after its own lease',
       taken,

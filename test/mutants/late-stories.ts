@@ -133,12 +133,16 @@ function refuseTakenLock(): void {
   for (const fault of faults) {
     assertReplies(race({ fault, delayed, meanwhile: rivalsTurn }), 'null null 0 null null');
   }
-  // The rival's release shares the turn, so it isn't committed yet.
+  assertReplies([acquireDuringRelease('b')], 'null');
+}
+
+/** The release of this owner shares the turn of the late acquisition, so it isn't committed yet. */
+function acquireDuringRelease(owner: string): Answer {
   const cluster = start();
   const [leader, node] = [cluster.node(2), cluster.node(3)];
   cluster.stall(3);
   const refused = node.open().say(lock);
-  send(cluster.run(1_000), 1, 'SET k b');
+  send(cluster.run(1_000), 1, `SET k ${owner}`);
   cluster.run(100);
   for (const each of cluster.nodes) each.holdsWrites = true;
   leader.open().say('DEL k');
@@ -149,7 +153,7 @@ function refuseTakenLock(): void {
     each.sync();
   }
   cluster.run(200);
-  assertReplies([refused], 'null');
+  return refused;
 }
 
 function keepError(): void {
@@ -176,8 +180,28 @@ function keepError(): void {
   cluster.run(500).heal();
   cluster.run(1_000);
   assertReplies([abandoned], 'LATE');
+  keepErrorAfterFailover();
   // The owner holds the lock.
+  assertReplies([acquireDuringRelease('a')], 'LATE');
   assertLate({ delayed: ['KLOCK k a 60000'], meanwhile: [...rivalsTurn, 'KLOCK k a 60000'] });
+}
+
+/** The rival's turn is over before the request arrives, but the next leader learns that later. */
+function keepErrorAfterFailover(): void {
+  const cluster = start();
+  const client = cluster.node(3).open();
+  cluster.stall(3);
+  send(cluster, 1, 'SET k b NX PX 60000');
+  cluster.run(100).node(1).holdsWrites = true;
+  cluster.node(2).open().say('DEL k');
+  cluster.run(100).kill(2);
+  cluster.node(1).holdsWrites = false;
+  cluster.node(1).sync();
+  const abandoned = client.say(lock);
+  client.connection.endInput();
+  cluster.run(1_000).heal();
+  cluster.lead(1).run(1_000);
+  assertReplies([abandoned], 'LATE');
 }
 
 /** Node 2 leads. The clock of node 3 has another origin, as that of a real process does. */

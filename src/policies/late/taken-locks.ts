@@ -42,8 +42,9 @@ interface Acquisition extends Place {
 }
 
 /**
- * Knows the log index at which the last lease of each lock has ended, and that of each owner. Every
- * replica keeps these indexes. If the table has forgotten a lock, its acquisition gets LATE.
+ * Knows the log index at which the last lease of each lock has ended, and that of each owner. It
+ * has only the ends that this replica has run as a leader, because it may have learned of others
+ * long after they happened, as after a restart. If it lacks a lock, the acquisition gets LATE.
  */
 export class EndedLeases {
   readonly #indexes: IndexTable;
