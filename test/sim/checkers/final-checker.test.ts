@@ -35,6 +35,14 @@ test('detects a lease of an owner that the leader must know to have ended', () =
   expect(() => commit(6, grant, 119_000)).toThrow('an owner that has ended gets no lease');
 });
 
+test('detects such a lease even if it equals the one that was released', () => {
+  const { commit } = start();
+  commit(1, grant);
+  commit(2, { kind: 'delete', db: 0, key: 'k' });
+  commit(3, note);
+  expect(() => commit(4, grant)).toThrow('an owner that has ended gets no lease');
+});
+
 test.each([
   ['the leader has started from a later checkpoint', 5, 0],
   ['two minutes have passed', 0, 120_000],

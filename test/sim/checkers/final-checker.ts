@@ -1,9 +1,14 @@
 import { limits } from '../../../src/base/limits.ts';
-import { type AppliedEffect, isKeyEffect, leaseAfter } from '../../../src/keyspace/effect.ts';
+import {
+  type AppliedEffect,
+  isKeyEffect,
+  keyOf,
+  leaseAfter,
+} from '../../../src/keyspace/effect.ts';
 import { EndedOwners } from '../../../src/keyspace/ended-owners.ts';
 import { grantedAtMs } from '../../../src/keyspace/grant.ts';
-import type { OwnedHold } from '../../../src/keyspace/hold.ts';
 import { findHold, holdersOf } from '../../../src/keyspace/holders.ts';
+import type { Lease } from '../../../src/keyspace/lease.ts';
 import { partitionOfSlot, slotOf } from '../../../src/keyspace/slot.ts';
 import type { Reply } from '../../../src/resp/reply.ts';
 import type { LeaseBook } from './lease-book.ts';
@@ -56,7 +61,6 @@ interface Lock {
   readonly key: string;
   /** The entries that have ended the owner. */
   readonly ends: CommittedEntry[];
-  lastHold: OwnedHold | undefined;
 }
 
 /** The reasons for which the process of a replica may not know an ended owner. */
@@ -89,6 +93,8 @@ export class FinalChecker {
   readonly #options: FinalCheckerOptions;
   /** By owner. */
   readonly #calls = new Map<string, Call>();
+  /** By key. */
+  readonly #lastLeases = new Map<string, Lease | undefined>();
   readonly #byNote = new Map<string, Lock>();
   /** By node and partition, and by partition and term. */
   readonly #memories = new Map<string, Memory>();
@@ -106,7 +112,7 @@ export class FinalChecker {
     const call: Call = { keys, owner, keepMs, partition, locks: [], replies: [], ...state };
     this.#calls.set(owner, call);
     for (const key of keys) {
-      const lock = { call, key, ends: [], lastHold: undefined };
+      const lock = { call, key, ends: [] };
       call.locks.push(lock);
       for (const note of notesOf(key, owner)) this.#byNote.set(note, lock);
     }
@@ -171,11 +177,8 @@ export class FinalChecker {
         if (ended.ends.length > 0) this.#checkForgotten(ended, entry, 'ends again');
         ended.ends.push(entry);
       }
-      const lease = isKeyEffect(effect) ? leaseAfter(effect) : undefined;
-      for (const hold of lease?.db === 0 ? holdersOf(lease) : []) {
-        const lock = this.#calls.get(hold.owner)?.locks.find(({ key }) => key === lease?.key);
-        if (lock !== undefined) this.#checkHold(lock, hold, entry);
-      }
+      if (!isKeyEffect(effect) || keyOf(effect).db !== 0) continue;
+      this.#checkHolds(keyOf(effect).key, leaseAfter(effect), entry);
     }
   }
 
@@ -201,13 +204,19 @@ export class FinalChecker {
     }
   }
 
-  #checkHold(lock: Lock, hold: OwnedHold, entry: CommittedEntry): void {
-    const { lastHold, call } = lock;
-    // Another holder of the same lock has changed.
-    if (hold.token === lastHold?.token && hold.expiresAtMs === lastHold.expiresAtMs) return;
-    lock.lastHold = hold;
-    const isAnswered = call.replies.some((it) => it.answeredAtMicros < entry.appendedAtMicros);
-    if (lock.ends.length > 0 || isAnswered) this.#checkForgotten(lock, entry, 'gets a lease');
+  #checkHolds(key: string, lease: Lease | undefined, entry: CommittedEntry): void {
+    const before = this.#lastLeases.get(key);
+    this.#lastLeases.set(key, lease);
+    for (const { owner, token, expiresAtMs } of lease ? holdersOf(lease) : []) {
+      const lock = this.#calls.get(owner)?.locks.find((each) => each.key === key);
+      const last = lock && before && findHold(before, owner);
+      // Another holder of the same lock may have changed.
+      if (lock === undefined || (token === last?.token && expiresAtMs === last.expiresAtMs))
+        continue;
+      const { ends, call } = lock;
+      const isAnswered = call.replies.some((it) => it.answeredAtMicros < entry.appendedAtMicros);
+      if (ends.length > 0 || isAnswered) this.#checkForgotten(lock, entry, 'gets a lease');
+    }
   }
 
   #checkForgotten({ call, key, ends }: Lock, entry: CommittedEntry, what: string): void {

@@ -4,7 +4,7 @@ import type { WaitingRequest } from '../../../src/execution/wait-queue.ts';
 import type { EditEffect } from '../../../src/keyspace/collections/edit.ts';
 import { elementOf } from '../../../src/keyspace/collections/element.ts';
 import { decodeEffects, keyOf } from '../../../src/keyspace/effect.ts';
-import { holderOf, isAcquired, requestIdOf } from '../../../src/keyspace/grant.ts';
+import { holderOf, isAcquired, isOfferId, requestIdOf } from '../../../src/keyspace/grant.ts';
 import { holdOf } from '../../../src/keyspace/hold.ts';
 import { findHold, holdersOf } from '../../../src/keyspace/holders.ts';
 import type { Lease } from '../../../src/keyspace/lease.ts';
@@ -148,7 +148,9 @@ export class QueueChecker {
    */
   #findTicket(requestId: string, owner: string): Ticket | undefined {
     const own = this.#tickets.get(`${requestId} ${owner}`);
-    return own ?? (requestId.startsWith('w') ? this.#tickets.get(`owner ${owner}`) : undefined);
+    // A delayed copy may have given a place an older ticket than its owner's last one.
+    const mayReturn = requestId.startsWith('w') && !isOfferId(requestId);
+    return own ?? (mayReturn ? this.#tickets.get(`owner ${owner}`) : undefined);
   }
 
   /**
@@ -156,6 +158,8 @@ export class QueueChecker {
    * The request then reaches the next leader soon. Every request with SESSION waits in these runs.
    */
   #mayHaveTicket(name: string, requestId: string, grantedMs: number): boolean {
+    // A place can begin and be served in one turn. `PlaceChecker` still checks its order.
+    if (isOfferId(requestId)) return true;
     const { term = 0, sinceMs = 0 } = this.#terms.get(name) ?? {};
     return /^[ws]/.test(requestId) && term > 1 && grantedMs - sinceMs < limits.leaderWaitMs;
   }
