@@ -491,12 +491,13 @@ export const lateMutants: readonly Mutant[] = [
       'else if (previous !== undefined &&',
       'if (previous !== undefined &&',
     ],
+    ['own-lease-reads-nil', 'an acquisition gets nil after its own lease', taken, '&& !isOwn', ''],
     [
-      'own-lease-reads-nil',
-      'an acquisition gets nil after its own lease',
-      taken,
-      'endIndex > this.#indexes.get(hashKey(owner, hash))',
-      'true',
+      'pipeline-reads-older-nil',
+      'an acquisition gets nil for a lease that ended before an earlier request of its connection',
+      rule,
+      '!request.delay.isDropped',
+      'false',
     ],
     [
       'old-lease-reads-nil',

@@ -181,9 +181,23 @@ function keepError(): void {
   cluster.run(1_000);
   assertReplies([abandoned], 'LATE');
   keepErrorAfterFailover();
+  keepErrorInPipeline();
   // The owner holds the lock.
   assertReplies([acquireDuringRelease('a')], 'LATE');
   assertLate({ delayed: ['KLOCK k a 60000'], meanwhile: [...rivalsTurn, 'KLOCK k a 60000'] });
+}
+
+/** After a connection has read that the lock is free, nil would take it back in time. */
+function keepErrorInPipeline(): void {
+  const cluster = start();
+  const client = cluster.node(3).open();
+  cluster.stall(3);
+  const answers = [lock, lock, 'EXISTS k', lock].map((line) => client.say(line));
+  cluster.run(1_000);
+  for (const command of rivalsTurn) send(cluster, 1, command);
+  cluster.run(100).heal();
+  cluster.run(1_000);
+  assertReplies(answers, 'null null 0 LATE');
 }
 
 /** The rival's turn is over before the request arrives, but the next leader learns that later. */

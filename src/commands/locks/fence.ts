@@ -23,8 +23,7 @@ export const kfence: Command = {
   group: 'lease',
   since: 'fencepost 0.1.0',
   summary:
-    'Returns 1, or 0 if KFENCE has seen a larger token for this resource, or if the token is ' +
-    'from before the last flush or restore.',
+    'Returns 1, or 0 if the token is stale: KFENCE has seen a larger one, or a flush came later.',
   complexity: 'O(1)',
   arguments: [
     { name: 'resource', type: 'key' },

@@ -59,6 +59,8 @@ export class Delay {
   datedIndex = 0;
   /** The index of an entry that follows or contains its run on this node. */
   ranIndex = 0;
+  /** Whether the rule has rolled that run back. */
+  isDropped = false;
 
   markLate(hasHungUp: boolean): void {
     if (this.state !== 'abandoned') this.state = hasHungUp ? 'abandoned' : 'late';

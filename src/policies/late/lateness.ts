@@ -68,7 +68,9 @@ export function applyLateRule(
   if (late === undefined || waitsForOthers(request, late)) return undefined;
   const { keyspace } = context;
   const changes = changesOf(keyspace, firstEffect);
+  request.delay.isDropped = false;
   const drop = (refusal: ErrorReply): Reply => {
+    request.delay.isDropped = true;
     writes.noteDropped(late, changes, openIndexOf(context));
     return findRefusal({ writes, keyspace, late }, request, changes) ?? refusal;
   };
@@ -91,9 +93,10 @@ export function noteRun(
 ): void {
   const index = openIndexOf(context);
   request.delay.ranIndex = index;
+  const late = findLate(request);
+  if (late !== undefined && !request.delay.isDropped) writes.ended.noteRun(late.connection, index);
   if (context.keyspace.effectCount === firstEffect) return;
   const { work } = request;
-  const late = findLate(request);
   const isLateExtension = late !== undefined && onlyExtends(context, work, firstEffect);
   writes.noteRun({ firstEffect, index, work, late, isLateExtension });
 }
@@ -112,7 +115,7 @@ function findRefusal(
   const [, key = '', owner = ''] = work.args;
   // A node that was cut off hasn't heard of the leases that ended before the request arrived.
   const sinceIndex = Math.max(late.sinceIndex, delay.datedIndex);
-  const acquisition = { db: work.db, key, owner, sinceIndex };
+  const acquisition = { db: work.db, key, owner, sinceIndex, connection: late.connection };
   return writes.ended.hadOtherOwner(keyspace.committed, acquisition) ? reply : undefined;
 }
 

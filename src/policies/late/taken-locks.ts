@@ -39,6 +39,7 @@ interface Acquisition extends Place {
   readonly owner: ByteString;
   /** The leases that ended up to this log index are older than the delay. */
   readonly sinceIndex: number;
+  readonly connection: string;
 }
 
 /**
@@ -64,13 +65,22 @@ export class EndedLeases {
     if (type === 'string') this.#indexes.raise(hashKey(value, hash), index);
   }
 
+  /** Records a late request's run. The next ones of its connection can't see an older state. */
+  noteRun(connection: string, index: number): void {
+    this.#indexes.raise(hashKey(connection, 0), index);
+  }
+
   /** Returns whether another owner has held the lock during the delay. */
-  hadOtherOwner(committed: CommittedState, { db, key, owner, sinceIndex }: Acquisition): boolean {
+  hadOtherOwner(committed: CommittedState, acquisition: Acquisition): boolean {
+    const { db, key, owner, sinceIndex, connection } = acquisition;
+    const ranIndex = this.#indexes.get(hashKey(connection, 0));
+    if (ranIndex > committed.entryIndex) return false;
     // The end of this lease isn't committed yet.
     const last = committed.find(db, key);
     if (last !== undefined) return kindOf(last) === 'lock' && findHold(last, owner) === undefined;
     const hash = committed.hashOf(key) ^ db;
     const endIndex = this.#indexes.find(hash) ?? 0;
-    return endIndex > sinceIndex && endIndex > this.#indexes.get(hashKey(owner, hash));
+    const isOwn = endIndex <= this.#indexes.get(hashKey(owner, hash));
+    return endIndex > sinceIndex && endIndex > ranIndex && !isOwn;
   }
 }

@@ -376,7 +376,7 @@ describe('QueueChecker', () => {
   }
 
   test('accepts a grant to the first client in the queue', () => {
-    expect(() => grant('first', 'w1', ['w1', 'w2'])).not.toThrow();
+    expect(() => grant('w1', 'w1', ['w1', 'w2'])).not.toThrow();
   });
 
   test('accepts a grant to an unknown waiter just after a failover', () => {
@@ -388,7 +388,7 @@ describe('QueueChecker', () => {
   });
 
   test.each([
-    ['a client that overtakes another one', 'second', 'w2'],
+    ['a client that overtakes another one', 'w2', 'w2'],
     ['a newcomer with WAIT that overtakes the queue', 'second', 'w3'],
     ['a waiter that returns and overtakes an earlier one', 'w2', 'w3'],
   ])('detects %s', (_, owner, requestId) => {
@@ -399,7 +399,7 @@ describe('QueueChecker', () => {
     const checker = new QueueChecker(bookOf());
     grant('poller', acquiredId, ['w1'], 1, checker);
     expect(() => grant('other', acquiredId, ['w1'], 1, checker)).toThrow('twice in a row');
-    grant('first', 'w1', ['w1', 'w2'], 1, checker);
+    grant('w1', 'w1', ['w1', 'w2'], 1, checker);
     expect(() => grant('third', acquiredId, ['w2'], 1, checker)).not.toThrow();
   });
 
