@@ -73,7 +73,7 @@ test.for(['lock', 'get', 'cluster add', 'check', '--lock x'])(
     const [own, connection] = stdout.split('\nConnection options:\n');
     expect(own).toContain('\nOptions:\n');
     // The commands for a whole server have no --db.
-    const count = /^(cluster|check)/.test(path) ? 12 : 13;
+    const count = /^(cluster|check)/.test(path) ? 13 : 14;
     expect(connection?.split('\n\n')[0]?.match(/^ {2}-/gm)).toHaveLength(count);
   },
 );

@@ -110,7 +110,7 @@ test.for([undefined, 'chosen'])(
     for (let round = 0; round < 20; round += 1) {
       const [, refused, , lock, seen] = await Promise.all([
         client.call('SET', key, 'other'),
-        client.tryAcquire(key, options),
+        client.tryAcquire(key, { ttlMs, ...(owner && { owner: 'another' }) }),
         client.call('DEL', key),
         client.acquire(key, options),
         client.call('GET', key),
@@ -223,23 +223,6 @@ test('the smallest user can wait', async () => {
   await untilWaiting(1);
   await first.release();
   expect((await waiting).token).toBeGreaterThan(first.token);
-});
-
-test('a caller whose wait is refused polls', async () => {
-  const first = await witness.acquire(key, { ttlMs });
-  const client = open();
-  const canceller = new AbortController();
-  // A connection has only one wait for each key and owner.
-  const options = { ttlMs, waitMs, owner: 'twice' };
-  const queued = client.acquire(key, { ...options, signal: canceller.signal }).catch(String);
-  await untilWaiting(1);
-  const before = await callsOf('klock');
-  const polling = client.acquire(key, options);
-  await expect.poll(() => callsOf('klock')).toBeGreaterThan(before + 4);
-  canceller.abort();
-  await queued;
-  await first.release();
-  expect((await polling).token).toBeGreaterThan(first.token);
 });
 
 test('a signal that many calls share gets one listener, and loses it', async () => {

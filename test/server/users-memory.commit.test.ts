@@ -219,7 +219,7 @@ async function openCluster(flagsOf: (id: number) => readonly string[]) {
   return { group, start, restart, onAll, run, starts };
 }
 
-describe('a cluster', { timeout: 180_000 }, () => {
+describe('a cluster', { timeout: 180_000, tags: 'nightly' }, () => {
   test('takes a new file from any node, even without a majority, but no stale one', async () => {
     const folder = dirname(temporaryFolder());
     const write = (password: string, ...ids: number[]): void => {

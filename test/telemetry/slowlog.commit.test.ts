@@ -20,7 +20,7 @@ function slowlog({ slowerThan = 100, length = 3 } = {}): Slowlog {
 }
 
 describe('the slow log', () => {
-  test('releases the memory of truncated arguments', () => {
+  test('releases the memory of truncated arguments', async () => {
     const heldBytes = () => {
       collectGarbage();
       const { heapUsed, external } = process.memoryUsage();
@@ -31,7 +31,8 @@ describe('the slow log', () => {
     for (let at = 0; at < 100; at += 1) {
       log.note(me, get, ['SET', 'k', Buffer.alloc(longBytes, at).toString('latin1')], 500);
     }
-    expect(heldBytes() - before).toBeLessThan(20 * longBytes);
+    // V8 frees the memory of buffers on another thread, after the collection.
+    await expect.poll(() => heldBytes() - before).toBeLessThan(20 * longBytes);
     expect(log.entries(1)[0]?.args[2]).toMatch(/^c{128}\.\.\. \(999872 more bytes\)$/);
   });
 

@@ -8,7 +8,7 @@ function probeWithLag(lagTicks: number, openRequest?: readonly string[]): Promis
   const group = { partition: 0, committedIndex: 0 };
   const replica = { appliedIndex: 0, keyspace: {} };
   const world = {
-    profile: { tickMs: 1 },
+    profile: { tickMs: 1, queueClientCount: 0 },
     groups: [group],
     roster: { of: () => [{ nodeId: 1, process: { partitions: [replica] } }] },
     book: { keysOf: () => [] },
