@@ -60,6 +60,8 @@ async function linked() {
     linkUp: () => undefined,
     linkDown: () => undefined,
     helloOf: () => undefined,
+    clocks: { probe: () => undefined },
+    copies: { admits: () => true },
     peers: new Map([[2, peer.address]]),
   } as unknown as Cluster;
   const receive = (packet: RaftPacket): number => received.push(packet);
@@ -80,7 +82,7 @@ async function linked() {
 }
 
 async function until(holds: () => boolean): Promise<void> {
-  while (!holds()) await new Promise((resolve) => setImmediate(resolve));
+  await expect.poll(holds, { interval: 1 }).toBe(true);
 }
 
 const term = termOf(1);
