@@ -1,6 +1,6 @@
 import { hostname } from 'node:os';
 import { setTimeout as delay } from 'node:timers/promises';
-import { afterAll, beforeAll, describe, expect, test } from 'vitest';
+import { afterAll, beforeAll, describe, expect, onTestFailed, test } from 'vitest';
 import { askOnce } from '../../test/harness/connection.ts';
 import { eventually } from '../../test/harness/eventually.ts';
 import { findingsIn } from '../../test/harness/findings.ts';
@@ -59,6 +59,11 @@ describe.skipIf(!isWanted)('the clients', () => {
   });
 
   test('work through a killed leader, a frozen one and a rolling restart', async () => {
+    onTestFailed(() => {
+      for (const { form, figures, problems } of programs) {
+        console.log(form.title, figures, [...problems].slice(0, 5));
+      }
+    });
     for (const program of programs) program.start();
     await untilWorking();
     await failLeader('killed', 5_000);
@@ -77,7 +82,6 @@ describe.skipIf(!isWanted)('the clients', () => {
       const { jobs: _, ...failures } = rows[at] ?? {};
       const expected = Object.fromEntries(Object.keys(failures).map((column) => [column, 0]));
       const summary = [form.title, ...problems].slice(0, 10).join('\n');
-      if (problems.size > 0) console.log(summary);
       expect.soft(failures, summary).toMatchObject(expected);
     }
   }, 600_000);

@@ -142,6 +142,8 @@ internal sealed partial class Sender(IDatabase database)
     private static bool IsRejection(Exception? failure) => failure switch
     {
         null => false,
+        // The library takes every error in reply to its login for a wrong password, also that of a node which is stopping.
+        _ when TemporaryReply.IsMatch(failure.GetBaseException().Message) => false,
         AuthenticationException or RedisConnectionException { FailureType: ConnectionFailureType.AuthenticationFailure } => true,
         AggregateException all => all.InnerExceptions.All(IsRejection),
         // With TLS 1.3, the server rejects a client's certificate after the handshake, and .NET has no public type for OpenSSL's alert.
@@ -158,7 +160,7 @@ internal sealed partial class Sender(IDatabase database)
 
     private static string Describe(string command, object[] args) => $"{command} for '{string.Join("', '", args.OfType<RedisKey>())}'";
 
-    [GeneratedRegex("^(CLUSTERDOWN|LOADING|UNCERTAIN|LATE|ERR max number of clients|TRYAGAIN(?! the server has recovered))")]
+    [GeneratedRegex("^(SimpleError: )?(CLUSTERDOWN|LOADING|UNCERTAIN|LATE|ERR max number of clients|TRYAGAIN(?! the server has recovered))")]
     private static partial Regex TemporaryReply { get; }
 
     [GeneratedRegex("SSL routines:.* alert (.*certificate|unknown ca)")]
