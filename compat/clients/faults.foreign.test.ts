@@ -16,8 +16,9 @@ import { prepareForms } from './forms.ts';
 import { Program } from './program.ts';
 
 /*
- * All programs share three nodes with TLS. Each has 105 workers in three processes: one with
- * Sentinel, one in cluster mode, and one behind HAProxy.
+ * Each client gets three nodes with TLS, and has 105 workers in three processes: one with Sentinel,
+ * one in cluster mode, and one behind HAProxy. The clients take turns, because the TLS handshakes
+ * of all their processes together overload a small machine.
  */
 
 const forms = await prepareForms();
@@ -27,13 +28,16 @@ const stepMsMax = 60_000;
 const freezeMs = 20_000;
 
 const tlsPorts = new Map<number, number>();
-const programs: Program[] = [];
+const rows: Record<string, object> = {};
+let program: Program;
 let access: Access;
 let group: NodeGroup;
 let balancer: Balancer;
 let database: Database;
 
-describe.skipIf(!isWanted)('the clients', () => {
+afterAll(() => console.table(rows));
+
+describe.skipIf(!isWanted).each(forms)('the workers in $title', (form) => {
   beforeAll(async () => {
     access = new Access();
     group = await NodeGroup.choose({
@@ -47,11 +51,11 @@ describe.skipIf(!isWanted)('the clients', () => {
     balancer = await startHaproxy(group, { tls: { portOf: tlsPortOf, ca: access.login.ca } });
     await untilHealthy();
     database = new Database();
-    for (const form of forms) programs.push(new Program(form, await startDrivers(form), database));
+    program = new Program(form, await startDrivers(form), database);
   });
 
   afterAll(async () => {
-    await Promise.all(programs.flatMap(({ drivers }) => drivers.map((each) => each.stop())));
+    await Promise.all(program?.drivers.map((each) => each.stop()) ?? []);
     await balancer?.process.end('SIGKILL');
     await group?.stop();
     database?.close();
@@ -59,12 +63,8 @@ describe.skipIf(!isWanted)('the clients', () => {
   });
 
   test('work through a killed leader, a frozen one and a rolling restart', async () => {
-    onTestFailed(() => {
-      for (const { form, figures, problems } of programs) {
-        console.log(form.title, figures, [...problems].slice(0, 5));
-      }
-    });
-    for (const program of programs) program.start();
+    onTestFailed(() => console.log(program.figures, [...program.problems].slice(0, 10)));
+    program.start();
     await untilWorking();
     await failLeader('killed', 5_000);
     await failLeader('frozen', freezeMs);
@@ -74,20 +74,16 @@ describe.skipIf(!isWanted)('the clients', () => {
       await untilHealthy();
       await untilWorking();
     }
-    await Promise.all(programs.map((program) => program.stop()));
+    await program.stop();
 
-    const rows = await Promise.all(programs.map(rowOf));
-    console.table(Object.fromEntries(rows.map((row, at) => [forms[at]?.title, row])));
-    for (const [at, { form, problems }] of programs.entries()) {
-      const { jobs: _, ...failures } = rows[at] ?? {};
-      const expected = Object.fromEntries(Object.keys(failures).map((column) => [column, 0]));
-      const summary = [form.title, ...problems].slice(0, 10).join('\n');
-      expect.soft(failures, summary).toMatchObject(expected);
-    }
+    const row = await rowOf(program);
+    rows[form.title] = row;
+    const zeros = Object.fromEntries(Object.keys(row).map((column) => [column, 0]));
+    expect(row).toEqual({ ...zeros, jobs: row.jobs });
   }, 600_000);
 
-  test.for(forms)('let a paused worker in $title learn of its loss', async (form) => {
-    const [paused, , other] = programs.find((each) => each.form === form)?.drivers ?? [];
+  test('learn of their loss after a pause', async () => {
+    const [paused, , other] = program.drivers;
     if (paused === undefined || other === undefined) throw new Error('the program is missing');
     const [name, times] = [`app:paused:${form.form}`, { ttlMs: 3_000, waitMs: stepMsMax }];
     const late = paused.hold(name, times);
@@ -132,11 +128,10 @@ async function failLeader(kind: 'killed' | 'frozen', ms: number): Promise<void> 
     return (await group.leader()) === victim || undefined;
   });
   // A Sentinel client keeps a node that forwards its commands, until its connection closes.
-  const names = programs.flatMap(({ form, drivers }) =>
-    drivers.map(({ settings: { mode, name }, pid }) =>
-      // With Sentinel, the TypeScript client's `name` is the master's, so it keeps its default.
-      form.form === 'typescript' && mode === 'sentinel' ? `${hostname()}:${pid}` : name,
-    ),
+  const { form, drivers } = program;
+  const names = drivers.map(({ settings: { mode, name }, pid }) =>
+    // With Sentinel, the TypeScript client's `name` is the master's, so it keeps its default.
+    form.form === 'typescript' && mode === 'sentinel' ? `${hostname()}:${pid}` : name,
   );
   await eventually(`every process uses node ${victim}`, stepMsMax, async () => {
     const clients = await clientsOf(victim);
@@ -166,12 +161,14 @@ async function untilHealthy(): Promise<void> {
   await eventually('HAProxy uses all nodes', stepMsMax, () => usesAllNodes(balancer) || undefined);
 }
 
-/** Waits until every program has finished a hundred further jobs. */
+/** Waits until the program has finished a hundred further jobs. */
 async function untilWorking(): Promise<void> {
-  const counts = programs.map(({ figures }) => figures.jobs + 100);
-  await eventually('the programs work', stepMsMax, () => {
-    return programs.every(({ figures }, at) => figures.jobs >= (counts[at] ?? 0)) || undefined;
-  });
+  const count = program.figures.jobs + 100;
+  await eventually(
+    'the program works',
+    stepMsMax,
+    () => program.figures.jobs >= count || undefined,
+  );
 }
 
 async function rowOf({ figures, prefix }: Program) {
