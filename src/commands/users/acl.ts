@@ -167,10 +167,11 @@ const aclDeluser: Command = {
   runs: 'meta',
   execute: (context, [, , ...names]): Reply => {
     if (names.includes(defaultUserName)) return error("ERR The 'default' user cannot be removed");
-    const stored = context.server.users.latestStored(context.keyspace);
-    const users = new Map(stored);
-    const count = names.filter((name) => users.delete(name)).length;
-    return count === 0 ? integer(0) : (storeUsers(context, users, stored) ?? integer(count));
+    const { keyspace, server } = context;
+    const known = names.filter((name) => server.users.findLatestStored(keyspace, name));
+    const changes = new Map(known.map((name) => [name, undefined]));
+    if (changes.size > 0) server.users.store(keyspace, changes);
+    return integer(changes.size);
   },
 };
 
@@ -188,7 +189,7 @@ const aclDryrun: Command = {
   ],
   runs: 'meta',
   execute: ({ server, keyspace, commands, meter }, [, , name = '', ...request]): Reply => {
-    const user = server.users.latest(keyspace).get(name);
+    const user = server.users.findLatest(keyspace, name);
     if (user === undefined) return error(`ERR User '${name}' not found`);
     const command = commands.find(request);
     if (command === undefined) return error(`ERR Command '${request[0]}' not found`);
@@ -238,7 +239,7 @@ const aclGetuser: Command = {
   arguments: [USER_NAME],
   runs: 'meta',
   execute: ({ server, keyspace }, [, , name = '']): Reply => {
-    const user = server.users.latest(keyspace).get(name);
+    const user = server.users.findLatest(keyspace, name);
     if (user === undefined) return NULL;
     return map({
       flags: { kind: 'set', items: flagsOf(user).map(bulk) },
@@ -433,17 +434,19 @@ const aclSetuser: Command = {
       return error(`ERR Unmatched parenthesis in acl selector starting at '${rules}'.`);
     }
     const { keyspace, server } = context;
-    const stored = server.users.latestStored(keyspace);
+    const stored = server.users.findLatestStored(keyspace, name);
     // As in Redis, `default` keeps the password of `requirepass` when it gets another one.
-    const known = rules.some(isPasswordRule) ? server.users.latest(keyspace) : stored;
-    const user = changeUser(known.get(name), rules, ruleContext(context));
+    const known = rules.some(isPasswordRule) ? server.users.findLatest(keyspace, name) : stored;
+    const user = changeUser(known, rules, ruleContext(context));
     if ('problem' in user) {
       return error(`ERR Error in ACL SETUSER modifier '${user.rule}': ${user.problem}`);
     }
-    if (!stored.has(name) && stored.size >= limits.userCountMax) {
+    if (stored === undefined && server.users.countIn(keyspace) >= limits.userCountMax) {
       return ownError('count', `ERR there can be at most ${limits.userCountMax} users`);
     }
-    return storeUsers(context, new Map(stored).set(name, user), stored) ?? OK;
+    const refusal = refuseGrowth(name, user, stored);
+    if (refusal === undefined) server.users.store(keyspace, new Map([[name, user]]));
+    return refusal ?? OK;
   },
 };
 
@@ -503,18 +506,22 @@ function ruleContext({ commands, server, meter }: CommandContext): RuleContext {
   return { commands, sha256Hex: server.users.sha256Hex, meter };
 }
 
-/** Stores the users in partition 0, unless that exceeds a limit. */
+/** Replaces all users in partition 0, unless that exceeds a limit. */
 function storeUsers(context: KeyContext, users: UserMap, known: UserMap): ErrorReply | undefined {
+  const { keyspace, server } = context;
   for (const [name, user] of users) {
-    const before = known.get(name);
-    if (before === user) continue;
-    // The first ACL file may have larger users, which must not prevent a revocation.
-    if (before !== undefined && refuseSize(name, before) !== undefined) continue;
-    const refusal = refuseSize(name, user);
+    const refusal = refuseGrowth(name, user, known.get(name));
     if (refusal !== undefined) return refusal;
   }
-  context.server.users.store(context.keyspace, users);
+  const names = [...server.users.latestStored(keyspace).keys(), ...users.keys()];
+  server.users.store(keyspace, new Map(names.map((name) => [name, users.get(name)])));
   return undefined;
+}
+
+/** The first ACL file may have larger users, which must not prevent a revocation. */
+function refuseGrowth(name: ByteString, user: User, before?: User): ErrorReply | undefined {
+  const wasTooLarge = before !== undefined && refuseSize(name, before) !== undefined;
+  return wasTooLarge ? undefined : refuseSize(name, user);
 }
 
 function refuseSize(name: ByteString, user: User): ErrorReply | undefined {

@@ -107,7 +107,10 @@ export function changeUser(
 ): User | InvalidRule {
   let changed = user ?? NEW_USER;
   for (const rule of rules) {
-    context.meter.step(1 + changed.commands.length + changed.keys.length + changed.channels.length);
+    // A rule copies the list that it changes.
+    const { passwords, commands, keys, channels, selectors } = changed;
+    const ruleCount = commands.length + keys.length + channels.length;
+    context.meter.step(1 + passwords.length + ruleCount + selectors.length);
     const next = applyRule(changed, rule, context);
     if (typeof next === 'string') return { rule, problem: next };
     changed = next;
@@ -160,7 +163,8 @@ function applyRule(user: User, rule: ByteString, context: RuleContext): User | B
     let selector = EMPTY_SELECTOR;
     for (const inner of rule.slice(1, -1).split(spaces)) {
       if (inner === '') continue;
-      context.meter.step(1 + selector.keys.length + selector.channels.length);
+      const { commands, keys, channels } = selector;
+      context.meter.step(1 + commands.length + keys.length + channels.length);
       const next = changeSelector(selector, inner, context.commands);
       if (typeof next === 'string') return next;
       selector = next;

@@ -87,6 +87,9 @@ export interface UsersOptions {
 
 export type UserMap = ReadonlyMap<ByteString, User>;
 
+/** The new rules of users; undefined deletes one. */
+export type UserChanges = ReadonlyMap<ByteString, User | undefined>;
+
 /** The users of partition 0 as JSON, with their versions. */
 type StoredUsers = ReadonlyMap<ByteString, Pick<Lease, 'value' | 'token'>>;
 
@@ -309,6 +312,23 @@ export class Users {
     return this.#usersOf(byName(meta.leases(userDb)));
   }
 
+  /** Like `latestStored(meta).get(name)`, but doesn't visit the other users. */
+  findLatestStored(meta: Keyspace, name: ByteString): User | undefined {
+    if (!this.areStoredIn(meta)) return this.#first.get(name);
+    const lease = meta.peek(userDb, name);
+    return lease && this.#parse(name, lease.value);
+  }
+
+  /** Like `latest(meta).get(name)`, but doesn't visit the other users. */
+  findLatest(meta: Keyspace, name: ByteString): User | undefined {
+    return this.#withRequired(name, this.findLatestStored(meta, name));
+  }
+
+  /** The size of `latestStored`. */
+  countIn(meta: Keyspace): number {
+    return meta.size(userDb) || this.#first.size;
+  }
+
   /** Like `latestStored`, after the changes of a node's start. */
   latestWith(meta: Keyspace, changes: readonly StartChange[]): UserMap {
     const stored = byName(meta.leases(userDb));
@@ -323,19 +343,20 @@ export class Users {
     return meta.size(userDb) > 0;
   }
 
-  /** Replaces the users in partition 0. Only for its leader. */
-  store(meta: Keyspace, users: UserMap): void {
-    const before = this.latest(meta);
-    const after = this.#withPassword(users);
-    retireLogins(
-      meta,
-      [...before.keys()].flatMap((name) => this.#loginsOnlyIn(before, after, name)),
-    );
-    for (const { key } of [...meta.leases(userDb)]) if (!users.has(key)) meta.delete(userDb, key);
-    for (const [name, user] of users) {
-      const known = this.#parsed.get(name);
-      const text = known?.user === user ? known.text : JSON.stringify(user);
-      if (meta.peek(userDb, name)?.value !== text) meta.put(userDb, name, text, NEVER);
+  /** Changes users in partition 0, and stores the first ones if it has none. Only for its leader. */
+  store(meta: Keyspace, changes: UserChanges): void {
+    const loginsRemovedFrom = (name: ByteString): readonly ByteString[] =>
+      this.#loginsOnlyIn(
+        name,
+        this.findLatest(meta, name),
+        this.#withRequired(name, changes.get(name)),
+      );
+    const all = this.areStoredIn(meta) ? changes : new Map([...this.#first, ...changes]);
+    retireLogins(meta, [...changes.keys()].flatMap(loginsRemovedFrom));
+    for (const [name, user] of all) {
+      const text = user && JSON.stringify(user);
+      if (text === undefined) meta.delete(userDb, name);
+      else if (meta.peek(userDb, name)?.value !== text) meta.put(userDb, name, text, NEVER);
     }
   }
 
@@ -370,22 +391,21 @@ export class Users {
     const before = this.#usersOf(stored);
     if (changes.length === 0 || stored.size === 0) return before;
     const retiredIds = byName(retired);
-    const working = this.#withPassword(before);
     const users = new Map(before);
     for (const { name, user } of changes) {
       if (user === undefined) {
         users.delete(name);
         continue;
       }
-      const added = this.#loginsOnlyIn(this.#withPassword(new Map([[name, user]])), working, name);
+      const working = this.#withRequired(name, before.get(name));
+      const added = this.#loginsOnlyIn(name, this.#withRequired(name, user), working);
       if (!added.some((id) => retiredIds.has(id))) users.set(name, user);
     }
     return users;
   }
 
-  #loginsOnlyIn(users: UserMap, others: UserMap, name: ByteString): readonly ByteString[] {
-    const [user, other] = [users.get(name), others.get(name)];
-    // Most users are unchanged, and comparing is cheaper than hashing.
+  #loginsOnlyIn(name: ByteString, user?: User, other?: User): readonly ByteString[] {
+    // Most users of a file are unchanged, and comparing is cheaper than hashing.
     if (user === other || JSON.stringify(user) === JSON.stringify(other)) return [];
     const excluded = new Set(loginsOf(name, other, this.sha256Hex));
     return loginsOf(name, user, this.sha256Hex).filter((id) => !excluded.has(id));
@@ -417,9 +437,14 @@ export class Users {
 
   #withPassword(users: UserMap): UserMap {
     const user = users.get(defaultUserName) ?? FIRST_USER;
-    if (!user.noPassword || this.#requiredHash === '') return users;
-    const protectedUser = { ...user, noPassword: false, passwords: [this.#requiredHash] };
-    return new Map(users).set(defaultUserName, protectedUser);
+    const working = this.#withRequired(defaultUserName, user) ?? user;
+    return working === user ? users : new Map(users).set(defaultUserName, working);
+  }
+
+  /** Gives `default` the password of `requirepass`, unless it has its own. */
+  #withRequired(name: ByteString, user: User | undefined): User | undefined {
+    if (name !== defaultUserName || !user?.noPassword || this.#requiredHash === '') return user;
+    return { ...user, noPassword: false, passwords: [this.#requiredHash] };
   }
 }
 

@@ -1,4 +1,4 @@
-import { expect, test } from 'vitest';
+import { expect, test, vi } from 'vitest';
 import { limits } from '../../../src/base/limits.ts';
 import { FIRST_USER } from '../../../src/commands/users/user.ts';
 import { Users } from '../../../src/commands/users/users.ts';
@@ -79,4 +79,25 @@ test('ACL SAVE reports a file that it could not write', () => {
     file: { path: 'users.acl', read: () => '', write },
   });
   expect(shownReply(openSingle({ server: { users } }).ask('ACL', 'SAVE'))).toMatch(/^ERR .*save/);
+});
+
+test('the leader reads no other user to change, show or delete one', () => {
+  const users = new Users({ sha256Hex: String });
+  const client = openSingle({ server: { users } });
+  const acl = (words: string) => shownReply(client.ask('ACL', ...words.split(' ')));
+  expect([acl('SETUSER a on'), acl('SETUSER b on')]).toEqual(['OK', 'OK']);
+  const leases = vi.spyOn(client.node.partition(0).keyspace, 'leases');
+  expect([acl('SETUSER c on'), acl('DELUSER a a x'), acl('GETUSER a')]).toEqual(['OK', 1, null]);
+  expect(leases).not.toHaveBeenCalled();
+  expect(acl('USERS')).toEqual(['b', 'c', 'default']);
+  expect(leases).toHaveBeenCalled();
+});
+
+test.each([
+  ['passwords', (at: number) => `#${String(at).padStart(64, '0')}`],
+  ['selectors', () => '()'],
+])('the time limit stops ACL SETUSER with thousands of %s', (_, ruleAt) => {
+  const client = openSingle({ server: { timeLimit: timeLimitOf(1_000_000) } });
+  const rules = Array.from({ length: 3_000 }, (_, at) => ruleAt(at));
+  expect(shownReply(client.ask('ACL', 'SETUSER', 'app', ...rules))).toMatch(/command-time-limit/);
 });
