@@ -116,8 +116,9 @@ export const nodeDisk: Disk = {
   sizeSync: (path) => fs.statSync(path).size,
   mkdirSync,
   freeBytesSync: (folder) => {
-    const { bavail, bsize } = fs.statfsSync(folder);
-    return bavail * bsize;
+    // `bsize` is only the best size of a write, which Docker Desktop's folders make much larger.
+    const { bavail, frsize } = fs.statfsSync(folder);
+    return bavail * frsize;
   },
 };
 
