@@ -118,7 +118,7 @@ export class Transaction implements OwnCommands {
       // A closed connection, even one that the transaction has closed, must not subscribe again.
       if (queued?.command.runs !== 'session' || !sessions.find(session.id)) continue;
       const { command, args } = queued;
-      timeLimit.call(stepsOf(command));
+      timeLimit.call(stepsOf(command, args));
       const beganMicros = observer.micros();
       let reply: Reply = STOPPED;
       try {

@@ -36,6 +36,7 @@ describe('a command that takes too long is rolled back', () => {
     redis.call('del', '{tag}1') redis.call('publish', 'c', 'm') redis.call('flushall')
     redis.call('set', '{tag}d', 'after')`;
   const everything = Array.from({ length: 32_000 }, (_, at) => `{tag}${at}`);
+  const long = 'x'.repeat(1_000_000);
   const cases: readonly (readonly [string, (client: Client) => Answer])[] = [
     ['a script', (client) => client.run('EVAL', `${writes} while true do end`, '0')],
     [
@@ -57,6 +58,13 @@ describe('a command that takes too long is rolled back', () => {
       (client) => {
         const loop = "redis.call('set', 'a', 'after') redis.call('keys', 'x*')";
         return client.run('EVAL', `for i = 1, 100 do ${loop} end`, '0');
+      },
+    ],
+    [
+      'a script of few commands with a long argument',
+      (client) => {
+        const loop = "for i = 1, 300 do redis.pcall('set', KEYS[1], 'v', ARGV[1]) end";
+        return client.run('EVAL', loop, '1', '{tag}e', long);
       },
     ],
     [
@@ -99,6 +107,14 @@ describe('a command that takes too long is rolled back', () => {
     expect(outcome.reply).toEqual(EXCEEDED);
     expect(client.say('KLOCK {tag}new me 1000').reply).toEqual({ kind: 'integer', value: 20_002 });
   });
+});
+
+test('the long arguments of a transaction count towards its time limit', () => {
+  const client = openSingle({ server: { timeLimit: timeLimitOf(50_000) } });
+  const queue = new Array<string>(20).fill(`SET k v ${'x'.repeat(1_000_000)}`);
+  const outcome = client.transaction(...queue);
+  client.node.cluster.settle();
+  expect(outcome.reply).toMatchObject({ kind: 'error', reason: 'time' });
 });
 
 test('KEYS in a large database returns an error that recommends SCAN', () => {
