@@ -343,7 +343,7 @@ export class Users {
     return meta.size(userDb) > 0;
   }
 
-  /** Changes users in partition 0, and stores the first ones if it has none. Only for its leader. */
+  /** Changes users in partition 0, which gets the first ones if it has none. Only for a leader. */
   store(meta: Keyspace, changes: UserChanges): void {
     const loginsRemovedFrom = (name: ByteString): readonly ByteString[] =>
       this.#loginsOnlyIn(
