@@ -52,6 +52,14 @@ test.for([
   expect([code, stderr]).toEqual([77, expect.stringContaining(refusal)]);
 });
 
+test.for([
+  ['job', /refuses .job. for another (9|10)m/],
+  ['never-asked-for', /refuses .never-asked-for. for another \d+s/],
+] as const)('fencepost get %s says how long the free lock is refused', async ([name, note]) => {
+  const { code, stdout, stderr } = await runFencepost(['get', name, '--port', String(server.port)]);
+  expect([code, stdout, stderr]).toEqual([0, 'free\n', expect.stringMatching(note)]);
+});
+
 test('a waiter gets the lock, and a standby leads, when the period ends', async () => {
   const ttlMs = 6_000;
   const stop = new AbortController();
@@ -61,4 +69,5 @@ test('a waiter gets the lock, and a standby leads, when the period ends', async 
   await expect(client.acquire('other', { ttlMs: 300, waitMs: 1_000 })).rejects.toThrow(refusal);
   expect(await client.call('FENCEPOST', 'END-RECOVERY')).toBe(1);
   expect(await Promise.all([done, election])).toEqual(['done', undefined]);
+  expect((await runFencepost(['get', 'job', '--port', String(server.port)])).stderr).toBe('');
 });

@@ -1,10 +1,13 @@
 import { FencepostError } from '../../base/errors.ts';
 import { displayText } from '../../base/lossless-text.ts';
+import { endRecoveryAdvice } from '../../base/recovery-text.ts';
 import { quoted } from '../../client/errors.ts';
 import type { HolderInfo, LockInfo } from '../../client/lock-info.ts';
+import { readPairs } from '../../inspection/cluster-status.ts';
 import { inspectLock } from '../../inspection/inspect-locks.ts';
 import type { LockDetails } from '../../inspection/lock-details.ts';
 import { findEvents, readList } from '../../inspection/lock-history.ts';
+import { recoveryStateOf } from '../../inspection/recovery-state.ts';
 import { formatDuration } from '../duration.ts';
 import { exitCodes, reportNotHeld, writeError } from '../exit-codes.ts';
 import { nameCell } from '../output.ts';
@@ -105,9 +108,24 @@ export const get: Action = async (context, [name = ''], { table }) => {
   const others = locks.filter((lock) => lock !== meant).flat();
   const mayBeOne = !locks.some(isSpread) && mayBeList(all);
   if (databasesIn(all).length > 1) nameOtherCopies(context, name, mayBeOne ? all : others);
-  if (info === null) await explainMissing(context, 'get', name);
+  if (info !== null) return exitCodes.done;
+  await explainRecovery(context, name);
+  await explainMissing(context, 'get', name);
   return exitCodes.done;
 };
+
+/** Without this, an operator would conclude that the workers can take a free lock. */
+async function explainRecovery({ client }: Context, name: string): Promise<void> {
+  // The user may lack the permission.
+  const reply = await client.call('KHISTORY', name, 'DETAILS').catch(() => []);
+  const period = recoveryStateOf(new Map(readPairs(reply)).get('recovery'));
+  const leftMs = Math.max(period?.firstMinuteLeftMs ?? 0, period?.locks[0]?.leftMs ?? 0);
+  if (leftMs === 0) return;
+  writeError(
+    `a recovery period refuses ${quoted(name)} for another ${formatDuration(leftMs)}; ` +
+      endRecoveryAdvice,
+  );
+}
 
 function describeOtherKey({ kind, owner }: LockInfo): string {
   if (kind === 'data') return 'not a lock: a list or a rate limit';
