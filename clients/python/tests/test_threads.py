@@ -7,6 +7,7 @@ import threading
 import time
 import weakref
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack
 from contextvars import Context, ContextVar, copy_context
 from decimal import Decimal
 
@@ -21,6 +22,7 @@ from fencepost import (
     LockTakenError,
     NestedLockError,
 )
+from fencepost._protocol import RELEASE_SECONDS
 
 UUID = r"[\da-f-]{36}"
 
@@ -233,6 +235,17 @@ def test_cancelling_leaves_a_frozen_node_and_closing_waits_for_the_release(serve
     with server.frozen(), pytest.raises(LockCancelledError):
         threading.Timer(0.2, cancel.set).start()
         locks.acquire(name, cancel=cancel)
+    locks.close()
+    assert not server.admin.exists(name)
+
+
+@pytest.mark.parametrize("delay", [0, 0.7], ids=["in the job", "in the release"])
+def test_cancelled_job_that_returns_leaves_its_release_to_closing(server, locks, name, delay):
+    cancel, began_at = threading.Event(), time.monotonic()
+    with ExitStack() as outage, locks.hold(name, cancel=cancel):
+        outage.enter_context(server.frozen())
+        threading.Timer(delay, cancel.set).start()
+    assert time.monotonic() < began_at + RELEASE_SECONDS
     locks.close()
     assert not server.admin.exists(name)
 

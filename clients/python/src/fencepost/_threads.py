@@ -37,6 +37,8 @@ from fencepost._protocol import (
 class Lease(BaseLease):
     """One hold of a lock, which is extended until it is released. Any thread may use it."""
 
+    _cancel: threading.Event | None = None
+
     def wait_lost(self, timeout: float | None = None) -> bool:
         """Sleeps until the lease is lost or released, or for `timeout`. Returns `is_lost`."""
         self._call.ended.wait(math.inf if timeout is None else timeout, lambda: self.is_lost)
@@ -45,13 +47,15 @@ class Lease(BaseLease):
     def release(self) -> None:
         """Releases the lock, and raises `LockLostError` if the lease was lost before.
 
-        It waits up to ten seconds for the server, except in a finalizer. A repetition does nothing.
+        It waits up to ten seconds for the server, but only briefly once `cancel` is set, and never
+        in a finalizer. A repetition does nothing.
         """
         if self in self._call.leases:
             self._release(RELEASE_SECONDS)
             self._raise_loss()
 
     def _wait(self, cancel: threading.Event | None) -> None:
+        self._cancel = cancel
         if self._join():
             return
         call = self._call
@@ -72,9 +76,14 @@ class Lease(BaseLease):
         if self._leave():
             try:
                 if not _is_in_finalizer():
-                    self._call.finished.wait(seconds)
+                    self._wait_for_release(seconds)
             finally:
                 self._report_end()
+
+    def _wait_for_release(self, seconds: float) -> None:
+        for _ in range(math.ceil(seconds / BRIEF_SECONDS)):
+            if self._call.finished.wait(BRIEF_SECONDS) or (self._cancel and self._cancel.is_set()):
+                return
 
 
 class Locks:
@@ -177,10 +186,7 @@ class Locks:
             yield lease
             lease.release()
         except BaseException as error:
-            is_cancelled = cancel and cancel.is_set()
-            lease._release(
-                BRIEF_SECONDS if is_cancelled else lease._seconds_to_release_after(error)
-            )
+            lease._release(lease._seconds_to_release_after(error))
             raise
         finally:
             lease._call.leases.discard(lease)  # in case that Ctrl-C has interrupted the release
