@@ -89,7 +89,7 @@ describe.each(forms)('the locks in $title', (form) => {
     expect(await hung.end('finish')).toBe('lost');
     await node.free('app:job');
     // The job has overlapped with its successor, and its release lets the doctor know.
-    await node.expectClean(form.form === 'csharp' ? [] : ['late-holder']);
+    await node.expectClean(['late-holder']);
   });
 
   test('have an owner with the host, the process and the label', async () => {

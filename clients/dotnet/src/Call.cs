@@ -167,7 +167,7 @@ internal sealed class Call(Locks locks, string[] names, string owner, LockOption
         }
     }
 
-    /// <summary>Extends the lease until it is lost or released (5).</summary>
+    /// <summary>Extends the lease until it is lost or released (5). A loss releases nothing, so the job has the rest of the time to live to stop.</summary>
     private async Task KeepAsync()
     {
         while (true)
@@ -183,8 +183,6 @@ internal sealed class Call(Locks locks, string[] names, string owner, LockOption
             }
             Report(LockStage.Extended);
         }
-        // After any other loss, the job keeps the rest of the time to live to stop its work.
-        if (_loss is not null && Clock.NowMs >= _holdEndMs) await Release().ConfigureAwait(false);
     }
 
     /// <summary>Returns the time from which the extension counts. If it fails, the lease has ended.</summary>

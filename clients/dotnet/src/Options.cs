@@ -18,7 +18,7 @@ public sealed record LockOptions
     /// <summary>The lock stays held for this long after its grant, even if it is released earlier. It also raises <see cref="Ttl"/> to this time.</summary>
     public TimeSpan MinHold { get; init; }
 
-    /// <summary>After this time, the lease is lost and released, even if its job still runs.</summary>
+    /// <summary>After this time, the lease is lost and no longer extended, so the lock expires within <see cref="Ttl"/>.</summary>
     public TimeSpan? MaxHold { get; init; }
 
     /// <summary>A text for the owner, such as a trace id, which operators see beside the lock.</summary>

@@ -75,10 +75,19 @@ internal static class LeaseTests
 
     public static async Task AMaximumHoldFreesTheLockOfAJobThatHangs(Scene s)
     {
-        var lease = await s.Locks.AcquireAsync(s.Name, new() { Ttl = TimeSpan.FromHours(1), MaxHold = Seconds(1) });
+        var lease = await s.Locks.AcquireAsync(s.Name, new() { Ttl = Seconds(6), MaxHold = Seconds(1) });
         await Eventually(async () => !await s.IsHeldAsync());
         Check(lease.Lost.IsCancellationRequested);
         Check((await Throws<LockLostException>(lease.ReleaseAsync)).Message.Contains("MaxHold"));
+    }
+
+    public static async Task AMaximumHoldLeavesTheLockToAJobThatIsStopping(Scene s)
+    {
+        var lease = await s.Locks.AcquireAsync(s.Name, new() { Ttl = TimeSpan.FromHours(1), MaxHold = Seconds(0.1) });
+        await Cancelled(lease.Lost);
+        await Throws<LockTakenException>(() => s.Locks.AcquireAsync(s.Name, new() { Wait = Seconds(1) }));
+        await lease.DisposeAsync();
+        Check(!await s.IsHeldAsync());
     }
 
     public static async Task ALossCancelsTheJobAndBecomesItsOutcome(Scene s)

@@ -51,7 +51,7 @@ internal static class ReentrancyTests
 
     public static async Task NoCallJoinsALeaseThatIsLostOrReleased(Scene s)
     {
-        var lost = await s.Locks.AcquireAsync(s.Name, new() { MaxHold = Seconds(0.1) });
+        var lost = await s.Locks.AcquireAsync(s.Name, new() { Ttl = Seconds(6), MaxHold = Seconds(0.1) });
         await Cancelled(lost.Lost);
         var released = await s.Locks.AcquireAsync(s.Name, Scene.Patient with { Reentrant = true });
         await released.ReleaseAsync();
