@@ -129,6 +129,11 @@ export class HeldLock implements Lock {
     return this.signal.aborted ? 0 : this.#leaseMs;
   }
 
+  /** Whether several calls have the lease. */
+  get isShared(): boolean {
+    return this.#callCount > 1;
+  }
+
   release(): Promise<boolean> {
     if (this.#onTermEnd !== undefined && this.#released === undefined) {
       const wasHeld = this.#leaseMs > 0;
@@ -171,8 +176,7 @@ export class HeldLock implements Lock {
     if (!this.#isOver && this.#leaseMs === 0) this.lose('expired');
     this.signal.throwIfAborted();
     if (this.#isOver || this.#left) throw new LockLostError(this.name, 'closed');
-    if (this.#callCount > 1)
-      throw badOption("handOver can't pass on a lock that reentrant calls hold");
+    if (this.isShared) throw badOption("handOver can't pass on a lock that reentrant calls hold");
     const passed = this.#passOn(transit);
     this.#released = passed.catch(() => false);
     if (!(await passed)) throw this.signal.reason;

@@ -106,10 +106,14 @@ export class JoinedLock implements Lock {
     return this.#left;
   }
 
-  /** The work may be stuck, so the lease must not depend on its release. */
+  /**
+   * The work may be stuck, so the lease must not depend on its release. It may also be stopping, so
+   * the last call lets the lease expire instead of releasing it.
+   */
   #expire(): void {
     this.#aborter.abort(new LockLostError(this.name, 'expired'));
-    this.#leave().catch(() => undefined);
+    if (this.held.isShared) this.#leave().catch(() => undefined);
+    else this.held.lose('expired');
   }
 }
 

@@ -74,14 +74,17 @@ describe('a reentrant call', () => {
     expect(seen).toEqual(['forced', 0, true, false]);
   });
 
-  test('that hangs keeps the lock only for its maximum hold', async () => {
+  test.for(['hangs', 'stops'])('that %s after its maximum hold frees the lock', async (end) => {
     const { scene, app } = await start(1);
     const inner = await scene.run(app, (client) =>
       client.using('job', { ttlMs }, () => client.acquire('job', { ...reentrant, maxHoldMs: 500 })),
     );
     expect(scene.heldKeys).toEqual(['job']);
     await scene.wait(600);
-    expect([inner.signal.reason?.reason, scene.heldKeys]).toEqual(['expired', []]);
+    expect([inner.signal.reason?.reason, scene.heldKeys]).toEqual(['expired', ['job']]);
+    if (end === 'hangs') await scene.wait(ttlMs);
+    else expect(await scene.run(app, () => inner.release())).toBe(false);
+    expect(scene.heldKeys).toEqual([]);
   });
 
   test('prevents a handover, and counts once however often it releases', async () => {
