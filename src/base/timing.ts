@@ -82,7 +82,7 @@ export const timing = {
    * A waiter repeats its command after `stepMs` for each rank, and after `ms` at the latest. Both
    * grow by `msPerWait` in a crowded partition, up to `msMax`.
    */
-  notifiedPace: { stepMs: 250, ms: 5_000, msPerWait: 1, msMax: 30_000 },
+  notifiedPace: { stepMs: 250, ms: 5_000, msPerWait: 4, msMax: 60_000 },
   pollingPace: { stepMs: 5, ms: 1_000, msPerWait: 0.5, msMax: 1_000 },
   /** Interval at which a node creates the file `original` again (`recovery/folder-mark.ts`). */
   markRenewalMs: 5_000,

@@ -155,8 +155,8 @@ async function measureIdleWaits(group: NodeGroup): Promise<readonly Row[]> {
     });
   await untilQueued();
   // The first repetitions come sooner, while the holders are new.
-  await elapse(30_000);
-  const [leaderCpu = Number.NaN] = await measureCpu([group.server(leaderId)], 20);
+  await elapse(45_000);
+  const [leaderCpu = Number.NaN] = await measureCpu([group.server(leaderId)], 40);
   await group.end(leaderId, 'SIGKILL');
   const extend = () => redis.call('KEXTEND', 'held', 'holder', 3_600_000);
   await extend();
