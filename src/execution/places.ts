@@ -150,7 +150,8 @@ export class Places {
    */
   loseIfDeposed(): void {
     const { partition } = this.#context;
-    if (this.isIdle || partition.servingTerm === this.#term) return;
+    // The term is 0 if a place was added in the turn in which this leader was deposed.
+    if (this.isIdle || (this.#term !== 0 && partition.servingTerm === this.#term)) return;
     for (const { channel } of this.#listeners.values()) this.#unaware.add(channel);
     for (const place of [...this.#byName.values()]) this.#remove(place);
     if (partition.raft.term !== this.#term) this.#unaware.clear();

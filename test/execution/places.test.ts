@@ -1,6 +1,6 @@
 import { describe, expect, onTestFinished, test } from 'vitest';
 import { limits } from '../../src/base/limits.ts';
-import { replicaOf } from '../../src/raft/types.ts';
+import { replicaOf, termOf } from '../../src/raft/types.ts';
 import { plainReply } from '../harness/small-client.ts';
 import { SmallCluster, type SmallClusterOptions } from '../harness/small-cluster.ts';
 import { stateOf, take, talk } from '../routing/wire.ts';
@@ -314,6 +314,17 @@ test('a leader that has given up a handover wakes the listeners whose places it 
   cluster.heal();
   cluster.run(200);
   expect([raft.term, waiters(), heard()]).toEqual([term, '', ['']]);
+});
+
+test('a leader keeps no place that it has added in the turn in which it was deposed', () => {
+  const { cluster, queue, partitions } = start();
+  queue('holder');
+  const client = cluster.node(1).open();
+  const raft = cluster.node(1).raft(1);
+  raft.step(replicaOf(2, 1), { kind: 'stale-term', term: termOf(raft.term + 1) });
+  client.say('KLOCK k a 60000 QUEUE 0');
+  cluster.settle();
+  expect([raft.isLeader, partitions().placeRoom.count]).toEqual([false, 0]);
 });
 
 test('a wake-up channel may have a prefix, matches no pattern, and is not listed', () => {
