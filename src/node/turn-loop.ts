@@ -188,13 +188,14 @@ export class TurnLoop {
   /**
    * If many clients are busy, more requests arrive while the sockets are read. The turn then
    * continues for further poll phases, up to a limit, as long as each brings new commands, because
-   * one sync takes as long as many commands. With few clients, waiting gains nothing.
+   * one sync takes as long as many commands. With few clients, waiting gains nothing. After a poll
+   * that has admitted a connection, `Turn` decides instead.
    */
   #pollAgainOrEnd(): void {
     const foundMore = this.#commandCount > this.#polledCommandCount;
     const isBusy = this.#lastTurnCommandCount > busyCommandCount;
     this.#polledCommandCount = this.#commandCount;
-    if (foundMore && isBusy && this.#pollCount < pollCountMax) {
+    if (this.turn.admitsMore() ?? (foundMore && isBusy && this.#pollCount < pollCountMax)) {
       this.#pollCount += 1;
       this.#horizon.sockets.hasAccepted = false;
       this.#options.defer(this.#poll);

@@ -28,8 +28,10 @@ export interface TurnOptions {
  * timers, sockets and peer messages. `flush` ends the turn for the connections: each socket is
  * written once, no matter how many requests arrived on it.
  *
- * Node.js accepts only one connection in each pass of its event loop. If many turns in a row admit
- * one, more are probably waiting, so turns are much shorter until one admits none.
+ * Node.js accepts only one connection in each poll, so a busy node would admit only a few in each
+ * turn. A turn therefore stays open while each poll admits one, for a time in proportion to the
+ * last turn's commands. If those were quick, the node polls often anyway. The commands of new
+ * connections don't count, or clients that connect for each request would prolong every turn.
  *
  * Workers with long commands have their own queue, which the others needn't wait for. If the others
  * leave no time for it, it comes first in the next turn.
@@ -75,10 +77,13 @@ export class Turn {
   #slowPauseEndMicros = 0;
   /** Whether other requests have run since the last slow request. */
   #othersRan = false;
-  /** Whether a connection was admitted in this turn, and in how many in a row before it. */
+  /** How long the workers that aren't new have run in this turn, and in the last one. */
+  #workMicros = 0;
+  #lastWorkMicros = 0;
+  /** Whether the last poll has admitted a connection. */
   #hasAdmitted = false;
-  #admittingCount = 0;
-  #microsMax: number = limits.turnMicrosMax;
+  /** Until when this turn may admit connections; undefined until it has admitted one. */
+  #admittingEndMicros: number | undefined;
 
   constructor(options: TurnOptions) {
     const { clock, isFull, requestEnd } = options;
@@ -103,7 +108,7 @@ export class Turn {
   get isOver(): boolean {
     const { clock, isFull } = this.#options;
     const lastedMicros = clock.micros - (this.#beganMicros ?? clock.micros);
-    return lastedMicros >= this.#microsMax || isFull();
+    return lastedMicros >= limits.turnMicrosMax || isFull();
   }
 
   /** Whether a worker may run commands at once, because none is waiting that has to go first. */
@@ -166,6 +171,19 @@ export class Turn {
     this.#hasAdmitted = true;
   }
 
+  /**
+   * Called after each poll. If it has admitted a connection, returns whether the turn has time for
+   * another one. Otherwise, returns undefined.
+   */
+  admitsMore(): boolean | undefined {
+    if (!this.#hasAdmitted) return undefined;
+    this.#hasAdmitted = false;
+    const micros = this.peekMicros();
+    const workMicros = Math.min(this.#lastWorkMicros, limits.turnMicrosMax);
+    this.#admittingEndMicros ??= micros + limits.admittingFactorMax * workMicros;
+    return micros < this.#admittingEndMicros;
+  }
+
   /** Queues a worker. One that is already queued keeps its position. */
   enqueue(worker: Worker): void {
     if (worker.isQueued) return;
@@ -216,7 +234,7 @@ export class Turn {
   offer(worker: Worker): void {
     if (!this.isOpen) this.enqueue(worker);
     else if (isBusy(worker)) this.#run(worker);
-    else worker.work();
+    else this.#work(worker);
   }
 
   /** Runs the queued workers, as far as their budgets allow. */
@@ -233,7 +251,9 @@ export class Turn {
   /** Ends the turn after its effects are proposed. The next command starts a new one. */
   next(): void {
     this.#beganMicros = undefined;
-    if (this.#hasAdmitted || this.#admittingCount > 0) this.#followAdmissions();
+    this.#lastWorkMicros = this.#workMicros;
+    this.#workMicros = 0;
+    this.#admittingEndMicros = undefined;
     this.deliveries.renewBudget();
     this.http.renewBudget();
     this.unauthenticated.renewBudget();
@@ -248,13 +268,6 @@ export class Turn {
       queue.renewBudget();
       if (queue.size > 0) this.#options.requestEnd();
     }
-  }
-
-  #followAdmissions(): void {
-    this.#admittingCount = this.#hasAdmitted ? this.#admittingCount + 1 : 0;
-    this.#hasAdmitted = false;
-    const isAdmitting = this.#admittingCount >= limits.admittingTurnCountMin;
-    this.#microsMax = isAdmitting ? limits.admittingTurnMicrosMax : limits.turnMicrosMax;
   }
 
   /** Whether the next turn can run queued commands. */
@@ -295,7 +308,7 @@ export class Turn {
     // The turn begins with the first command. Otherwise, it might be over before any has run.
     clock.update();
     const beganMicros = clock.micros + this.#storingMicros;
-    worker.work();
+    this.#work(worker);
     const micros = this.readClock() + this.#storingMicros - beganMicros;
     const count = (worker.longRunCount ?? 0) + 1;
     worker.longRunCount = micros < this.#busyMicros ? 0 : Math.min(busyRunCount, count);
@@ -303,6 +316,14 @@ export class Turn {
     if (!this.#continuesRunning) return;
     worker.isQueued = false;
     this.#add(worker);
+  }
+
+  #work(worker: Worker): void {
+    if (worker.isNew === true) return worker.work();
+    // The worker may offer another one, whose time must count only once.
+    const offsetMicros = this.#workMicros - this.peekMicros();
+    worker.work();
+    this.#workMicros = offsetMicros + this.peekMicros();
   }
 
   #add(worker: Worker): void {

@@ -17,6 +17,8 @@ export interface Worker {
    * connection starts with the maximum. Otherwise, many of them could delay the others.
    */
   longRunCount?: number;
+  /** Whether it is a connection that may have been opened for a single request. */
+  readonly isNew?: boolean;
   /** Works until nothing is left. If its time ends first, the worker queues itself again. */
   work(): void;
 }

@@ -127,6 +127,7 @@ export class HttpPort {
     const earliestMs = new WeakMap<Socket, number>();
     for (const server of this.#servers) {
       server.on('connection', (socket) => {
+        turn.noteAdmission();
         acceptedMs.set(socket, turn.nowMs);
         if (isSettling()) turn.horizon.sockets.hasAccepted = true;
       });
@@ -136,6 +137,7 @@ export class HttpPort {
         turn.http.offer({ isQueued: false, work });
       };
     }
+    for (const handshakes of this.#handshakes) handshakes.onNext = () => turn.noteAdmission();
     this.#backend = {
       connect: (client, socket) => listener.connect(client, socket, earliestMs.get(socket)),
       isOpen: () => listener.isOpen,

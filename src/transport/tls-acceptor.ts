@@ -28,8 +28,6 @@ export interface TlsAcceptorOptions {
   readonly certificates: Certificates;
   /** `optional`: clients needn't send a certificate, but an invalid one is refused. */
   readonly clientCertificates: 'required' | 'optional' | 'none';
-  /** Called in each pass of the event loop in which a waiting handshake has its turn. */
-  onNext?(): void;
   /** Called after a handshake. */
   onAccepted(socket: TLSSocket, below: Socket): void;
   /** Called if the client doesn't start with a TLS handshake. By default, the connection fails. */
@@ -59,6 +57,8 @@ interface Handshake {
  * begins in each pass of the event loop, as in Redis. The caller limits the number of connections.
  */
 export class TlsAcceptor {
+  /** Called in each pass of the event loop in which a waiting handshake has its turn. */
+  onNext: (() => void) | undefined;
   readonly #options: TlsAcceptorOptions;
   /** Performs the handshakes, but doesn't listen itself. */
   readonly #server: Server;
@@ -145,7 +145,7 @@ export class TlsAcceptor {
   }
 
   #beginNext(): void {
-    this.#options.onNext?.();
+    this.onNext?.();
     const next = this.#ready.shift();
     if (next?.socket.destroyed === false) {
       const [oldest] = this.#begun;

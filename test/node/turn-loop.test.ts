@@ -110,6 +110,35 @@ describe('a turn', () => {
     expect(pollCount).toBe(17);
   });
 
+  test('of a busy node ends with the first poll phase that admits no connection', () => {
+    const bench = new Bench();
+    const { loop, clock, checks } = bench;
+    const work = (): void => {
+      clock.micros += 10_000;
+    };
+    loop.turn.enqueue({ isQueued: false, work });
+    checks.run();
+    loop.begin();
+    for (let count = 0; count < 100; count += 1) {
+      loop.turn.noteAdmission();
+      bench.horizon.sockets.hasAccepted = true;
+      checks.run();
+    }
+    expect(bench.countOf('propose')).toBe(1);
+    checks.run();
+    expect([bench.countOf('propose'), checks.isDue]).toEqual([2, false]);
+  });
+
+  test('of a node with quick commands ends after one new connection, despite its commands', () => {
+    const bench = new Bench();
+    for (let count = 1; count <= 3; count += 1) {
+      bench.loop.turn.noteAdmission();
+      for (let command = 0; command < 5; command += 1) bench.loop.beginCommand();
+      bench.checks.run();
+      expect(bench.countOf('propose')).toBe(count);
+    }
+  });
+
   test('is followed by more turns until all due leases have expired, unless the node stops', () => {
     const [running, stopping] = [new Bench(), new Bench()];
     stopping.loop.windDown();

@@ -267,27 +267,55 @@ describe('large replies', () => {
   });
 });
 
-describe('while connections arrive', () => {
-  /** Returns the length of each turn of a saturated node. Each `+` admits a connection. */
-  function measureTurns(admissions: string): number[] {
-    const loop = new Loop();
-    const { turn, clock } = loop;
-    turn.enqueue(loop.worker('load', Number.POSITIVE_INFINITY, 100));
-    return [...admissions].map((mark) => {
-      const beganMicros = clock.micros;
-      if (mark === '+') turn.noteAdmission();
-      turn.runWaiting();
-      turn.next();
-      return clock.micros - beganMicros;
-    });
+describe('while each poll admits a connection, a turn stays open', () => {
+  /** Returns for how long the turn admits connections that take 100 µs each. */
+  function measureAdmitting({ turn, clock }: Loop): number {
+    const beganMicros = clock.micros;
+    turn.noteAdmission();
+    while (turn.admitsMore()) {
+      clock.micros += 100;
+      turn.noteAdmission();
+    }
+    return clock.micros - beganMicros;
   }
 
-  test('in every turn, turns are short until one admits none', () => {
-    const lengths = measureTurns(`${'+'.repeat(limits.admittingTurnCountMin + 1)}--`);
-    expect(lengths.slice(-4)).toEqual([20_000, 500, 500, 20_000]);
+  test.each([
+    [0, 0],
+    [5, 1_000],
+    [Number.POSITIVE_INFINITY, 40_000],
+  ])('after %d commands for %d µs', (count, micros) => {
+    for (const start of ['offer', 'enqueue'] as const) {
+      const loop = new Loop();
+      loop.turn[start](loop.worker('load', count, 100));
+      loop.end();
+      expect(measureAdmitting(loop)).toBe(micros);
+    }
   });
 
-  test('one after the other, as for every command of a script, turns stay long', () => {
-    expect(new Set(measureTurns('+++-'.repeat(10)))).toEqual(new Set([20_000]));
+  test('no longer after a command that has taken more than a turn', () => {
+    const loop = new Loop();
+    loop.turn.offer(loop.worker('long', 1, 500_000));
+    loop.end();
+    expect(measureAdmitting(loop)).toBe(40_000);
+  });
+
+  test('not at all if admissions have left the last turn no time for commands', () => {
+    const loop = new Loop();
+    loop.turn.enqueue(loop.worker('load', Number.POSITIVE_INFINITY, 100));
+    loop.end();
+    loop.turn.begin();
+    measureAdmitting(loop);
+    loop.turn.readClock();
+    expect(loop.end()).toBe('');
+    expect(measureAdmitting(loop)).toBe(0);
+    expect(loop.end()).not.toBe('');
+  });
+
+  test('not at all for the commands of clients that connect for each request', () => {
+    const loop = new Loop();
+    for (let count = 0; count < 100; count += 1)
+      loop.turn.offer(Object.assign(loop.worker('new', 1, 100), { isNew: true }));
+    expect(loop.end()).toBe('new'.repeat(100));
+    expect(measureAdmitting(loop)).toBe(0);
   });
 });

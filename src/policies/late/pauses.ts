@@ -14,9 +14,9 @@ const lastReleaseStallMs = limits.leaderWaitMs - 1_000;
 
 /**
  * Ends the settling during a flood of new connections. However slow the node is, it accepts at
- * least one connection per tick, so this is enough for a listener's full backlog of 511.
+ * least one connection per tick, so this is enough for a listener's full backlog.
  */
-const settleTicksMax = 600;
+const settleTicksMax = limits.listenBacklogMax + 100;
 
 /** How long requests wait for other connections. This isn't in ticks, which overload stretches. */
 const waitMsMax = 1_500;

@@ -1,4 +1,5 @@
 import { expect, test } from 'vitest';
+import { limits } from '../../../src/base/limits.ts';
 import { timing } from '../../../src/base/timing.ts';
 import { Delay } from '../../../src/policies/late/delay.ts';
 import { Pauses } from '../../../src/policies/late/pauses.ts';
@@ -32,7 +33,7 @@ function resume() {
 test.each([
   ['is slow', timing.tickMs, 30],
   ['is so overloaded that a tick takes 250 ms', 250, 6],
-  ['accepts one connection per tick', timing.tickMs, 511],
+  ['accepts one connection per tick', timing.tickMs, limits.listenBacklogMax],
   ['keeps pausing', 2 * timing.pauseMs, 5],
 ])('a node that %s runs a request once it has read its connection', (_, gapMs, count) => {
   const { tick, receive } = resume();
@@ -47,8 +48,8 @@ test.each([
   expect(leaving.request.delay.state).toBe('abandoned');
 });
 
-test('a flood of connections delays no request after 600 ticks', () => {
+test('a flood of connections delays no request once the backlog must have been accepted', () => {
   const { tick, receive } = resume();
-  tick(timing.tickMs, 600);
+  tick(timing.tickMs, limits.listenBacklogMax + 100);
   expect(receive().admit()).toBe(true);
 });
