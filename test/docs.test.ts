@@ -62,10 +62,10 @@ function withoutCode(text: string): string {
   return text.replaceAll(/^ *```.*?^ *```$/gms, '');
 }
 
-/** Returns the paths of all files and folders in a folder, without compiled tests. */
+/** Returns the paths of all files and folders in a folder. */
 function pathsIn(folder: string): readonly string[] {
   return readdirSync(`${root}/${folder}`, { withFileTypes: true })
-    .filter(({ name }) => name !== 'dist' && name !== 'node_modules' && !name.startsWith('.'))
+    .filter(({ name }) => name !== 'node_modules' && !name.startsWith('.'))
     .flatMap((entry) => {
       const path = `${folder}/${entry.name}`;
       return entry.isDirectory() ? [`${path}/`, ...pathsIn(path)] : [path];

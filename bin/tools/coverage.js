@@ -9,7 +9,7 @@ import { createVitest } from 'vitest/node';
 import { describeGaps, readProcesses } from './coverage-gaps.js';
 
 const root = fileURLToPath(new URL('../..', import.meta.url));
-const folder = join(root, 'test/dist/coverage');
+const folder = join(root, 'node_modules/.cache/coverage');
 const processes = join(folder, 'processes');
 
 rmSync(folder, { recursive: true, force: true });

@@ -44,7 +44,6 @@ const waitMs = 60_000;
 /** node-redlock's default. */
 const retryDelayMs = 200;
 
-/** The compiled programs have a copy of `package.json`, whose exports lead nowhere. */
 const require = createRequire(`${repositoryFolder()}/`);
 const options: ApplicationOptions = JSON.parse(process.argv[2] ?? '');
 const using = openLibrary();

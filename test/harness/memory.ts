@@ -11,10 +11,10 @@ export interface MemoryUse {
 
 /**
  * Returns environment variables that let `measureMemory` query a process, which also needs a
- * message channel. Works only in compiled programs.
+ * message channel.
  */
 export function probeEnvironment(): Readonly<Record<string, string>> {
-  return { NODE_OPTIONS: `--import ${new URL('memory-probe.js', import.meta.url).href}` };
+  return { NODE_OPTIONS: `--import ${new URL('memory-probe.ts', import.meta.url).href}` };
 }
 
 /** The cast is safe: `memory-probe.ts` sends exactly this type. */

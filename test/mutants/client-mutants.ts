@@ -55,8 +55,8 @@ export const plantedMutants: readonly Mutant[] = [
   }),
   planted('last-lock-extended', 'only the last of several locks is extended', {
     file: lease,
-    from: 'Promise.all(names.map((key) =>',
-    to: 'Promise.all(names.slice(-1).map((key) =>',
+    from: "names.map((key) => this.nodes.request(['KEXTEND'",
+    to: "names.slice(-1).map((key) => this.nodes.request(['KEXTEND'",
   }),
   // A cancellation races with a grant, or with the work.
   planted('cancelled-grant-returned', 'a caller gets the lock that its cancellation has released', {
@@ -107,8 +107,8 @@ export const clientMutants: readonly Mutant[] = [
     'a caller that gives up after its grant releases only the first of its locks',
     {
       file: lease,
-      from: 'const unlock = names.length > 1 ?',
-      to: 'const unlock = names.length > 1 && (this.#isInUse || this.trace.links.length > 0) ?',
+      from: "names.length > 1 ? ['KMUNLOCK'",
+      to: "names.length > 1 && (this.#isInUse || this.trace.links.length > 0) ? ['KMUNLOCK'",
     },
     { ...calm, workload: { ...longLeases, batchCountMax: 0, thinkMs: 100 } },
   ),
@@ -180,8 +180,8 @@ export const clientMutants: readonly Mutant[] = [
     'a silent link repeats a wait whose caller has given up',
     {
       file: nodes,
-      from: '#reroute(request) {\n        if (request.isSettled)',
-      to: '#reroute(request) {\n        if (request.isSettled && !request.options.wait)',
+      from: '#reroute(request: PendingRequest): void {\n    if (request.isSettled)',
+      to: '#reroute(request) {\n    if (request.isSettled && !request.options.wait)',
     },
     { ...stalls, workload: longLeases },
   ),
@@ -250,7 +250,7 @@ export const clientMutants: readonly Mutant[] = [
     'a cancelled caller asks once more after its release',
     {
       file: acquisition,
-      from: 'for (;;) {\n            this.throwIfCancelled();',
+      from: 'for (;;) {\n      this.throwIfCancelled();',
       to: 'for (;;) {',
     },
     'a chosen owner cancels its wait before it has read the grant',
@@ -290,7 +290,7 @@ export const clientMutants: readonly Mutant[] = [
     "a caller that polls doesn't ask again at its deadline",
     {
       file: acquisition,
-      from: 'async #askLast() {',
+      from: 'async #askLast(): Promise<Confirmation | Refusal> {',
       to: "async #askLast() { this.throwIfCancelled(); return { kind: 'refusal' };",
     },
     { ...calm, workload: longLeases, knobs: { asyncWaitCountMax: 2, clientPollCountMax: 1 } },

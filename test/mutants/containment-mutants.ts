@@ -15,7 +15,7 @@ export const containmentMutants: readonly Mutant[] = [
   }),
   failing('bug-keeps-scripts', 'a transaction that throws keeps its writes in partition 0', {
     file: 'src/execution/execution.ts',
-    from: 'context.attempt, meta.attempt',
+    from: 'context.attempt,\n          meta.attempt',
     to: 'context.attempt',
   }),
   failing('bug-keeps-half-a-write', 'a leader continues after an interrupted write', {

@@ -55,7 +55,7 @@ const guardMutants: readonly Mutant[] = [
       },
       {
         file: record,
-        from: 'if (stored === undefined)\n        return NO_RECORD;',
+        from: 'if (stored === undefined) return NO_RECORD;',
         to: 'if (stored === undefined || !keyspace.wrote?.[key]) return NO_RECORD;',
       },
     ],

@@ -45,7 +45,7 @@ export const electionMutants: readonly Mutant[] = [
       },
       {
         file: 'src/raft/replication.ts',
-        from: 'acceptLeader(replica, from);\n    // The snapshot',
+        from: 'acceptLeader(replica, from);\n  // The snapshot',
         to: 'if (message.term === replica.term) acceptLeader(replica, from);\n    // The snapshot',
       },
       {
@@ -55,8 +55,8 @@ export const electionMutants: readonly Mutant[] = [
       },
       {
         file: 'src/raft/replication.ts',
-        from: 'function followSession(replica, leader, session)',
-        to: 'function followSession(replica, leader, session, term = replica.term)',
+        from: 'leader: ReplicaId, session: number): Following {',
+        to: 'leader: ReplicaId, session: number, term = replica.term): Following {',
       },
       {
         file: 'src/raft/replication.ts',
@@ -259,7 +259,7 @@ export const electionMutants: readonly Mutant[] = [
       },
       {
         file: 'src/raft/election.ts',
-        from: '    becomeCandidate(replica);',
+        from: 'becomeCandidate(replica);',
         to: '    becomeCandidate(replica);\n    recordVote(replica, replica.self, true);',
       },
       {
@@ -317,7 +317,7 @@ export const electionMutants: readonly Mutant[] = [
         from: 'transfer.ticks >= replica.electionTimeoutTicks || !isMember',
         to: 'transfer.ticks < 0 && !isMember',
       },
-      { file: 'src/raft/heartbeat.ts', from: '    maybeSendTimeoutNow(replica);', to: '' },
+      { file: 'src/raft/heartbeat.ts', from: 'maybeSendTimeoutNow(replica);', to: '' },
     ],
   },
 ];

@@ -72,7 +72,7 @@ export const forwardingMutants: readonly Mutant[] = [
     edits: [
       {
         file: 'src/execution/execution.ts',
-        from: 'const waiter = {',
+        from: 'const waiter: Waiter = {',
         to: 'const { appliedIndex } = partition;\n    const waiter = {',
       },
       {

@@ -47,7 +47,7 @@ function told(
 const singleAcquisitionRule: readonly Edit[] = [
   {
     file: writes,
-    from: 'during(late, openIndex) {',
+    from: 'during(late: Late, openIndex: number): Meanwhile {',
     to: `attempts = new Map();
       noteAttempt(key, owner) {
         this.attempts.set(key + owner, (this.attempts.get(key + owner) ?? 0) + 1);
@@ -56,7 +56,7 @@ const singleAcquisitionRule: readonly Edit[] = [
   },
   {
     file: writes,
-    from: 'noteApplied(effect, before, index) {',
+    from: 'noteApplied(effect: AppliedEffect, before: Lease | undefined, index: number): void {',
     to: `noteApplied(effect, before, index) {
       if (effect.lease && !before) this.noteAttempt(effect.lease.key, effect.lease.value);`,
   },

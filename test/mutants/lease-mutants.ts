@@ -29,10 +29,8 @@ export const leaseMutants: readonly Mutant[] = [
     edits: [
       {
         file: 'src/partition/log-clock.ts',
-        from: 'anchor(lastTimeMs, monotonicMs) {\n        this.#timeMs = lastTimeMs;',
-        to:
-          'anchor(lastTimeMs, monotonicMs) {\n' +
-          '        this.#timeMs = Math.max(lastTimeMs, this.now(monotonicMs));',
+        from: 'void {\n    this.#timeMs = lastTimeMs;',
+        to: 'void {\n    this.#timeMs = Math.max(lastTimeMs, this.now(monotonicMs));',
       },
     ],
   },
@@ -44,12 +42,12 @@ export const leaseMutants: readonly Mutant[] = [
     edits: [
       {
         file: 'src/partition/partition.ts',
-        from: 'this.#keyspace.drop();\n        this.receipts.drop();',
+        from: 'this.#keyspace.drop();\n    this.receipts.drop();',
         to: 'this.receipts.drop();',
       },
       {
         file: 'src/partition/partition.ts',
-        from: 'this.#keyspace.drop();\n        this.policies.endedOwners',
+        from: 'this.#keyspace.drop();\n    this.policies.endedOwners',
         to: 'this.policies.endedOwners',
       },
     ],
@@ -75,7 +73,7 @@ export const leaseMutants: readonly Mutant[] = [
     edits: [
       {
         file: 'src/partition/partition.ts',
-        from: 'if (!this.#ready)\n            return false;\n        const countMax',
+        from: 'if (!this.#ready) return false;\n    const countMax',
         to:
           'const { committed } = this.#keyspace;\n' +
           '        const timeMs = this.#clock.now(this.#monotonicMs);\n' +

@@ -165,7 +165,7 @@ export const logMutants: readonly Mutant[] = [
     edits: [
       {
         file: 'src/raft/replication.ts',
-        from: 'if (replica.installation !== undefined)\n        return;',
+        from: 'if (replica.installation !== undefined) return;',
         to: '',
       },
     ],

@@ -181,7 +181,7 @@ export const membershipMutants: readonly Mutant[] = [
     edits: [
       {
         file: 'src/raft/membership.ts',
-        from: 'if (replica.configurations.latestIndex > replica.commitIndex)\n        return;',
+        from: 'if (replica.configurations.latestIndex > replica.commitIndex) return;',
         to: '',
       },
     ],

@@ -30,7 +30,7 @@ export const nodeMutants: readonly Mutant[] = [
         file: 'src/store/state.ts',
         from:
           'meta, generation, digest };\n' +
-          '        batch.put(metaKey(partition), encodeMeta(partition, stored));',
+          '    batch.put(metaKey(partition), encodeMeta(partition, stored));',
         to:
           'meta, generation, digest };\n' +
           '        await batch.write();\n' +
@@ -93,8 +93,8 @@ export const nodeMutants: readonly Mutant[] = [
     edits: [
       {
         file: 'src/routing/in-flight.ts',
-        from: 'answer(id, reply) {\n        const attempt = this.#find(id);',
-        to: 'answer(id, reply) {\n        const [attempt] = this.#sent.values();',
+        from: 'reply: Reply): void {\n    const attempt = this.#find(id);',
+        to: 'reply: Reply): void {\n    const [attempt] = this.#sent.values();',
       },
     ],
   },
