@@ -4,18 +4,16 @@ import { durableRedis, keyCount } from '../../test/bench/target.ts';
 import { lacks } from '../../test/harness/requirements.ts';
 import { type ServerOptions, startServer } from '../../test/harness/server-process.ts';
 import { median } from '../../test/harness/statistics.ts';
-import { table } from '../../test/harness/text-table.ts';
 import { Driver, type Loop } from './driver.ts';
 import type { Form } from './form.ts';
 import { prepareForms } from './forms.ts';
 
 /*
  * The benchmark of each package beside its library's usual lock on a Redis that syncs. It prints
- * the figures, and doesn't judge them. `npm run bench -- --client` measures the TypeScript client.
+ * a Markdown table, and doesn't judge it. `npm run bench -- --client` measures TypeScript.
  */
 
 const forms = (await prepareForms()).filter(({ form }) => form !== 'typescript');
-const roundCount = 5;
 /** Long enough for the JVM and .NET to compile the package. */
 const warmUpMs = 5_000;
 
@@ -30,27 +28,33 @@ interface Side {
 describe.skipIf(forms.length === 0 || lacks('redis'))('the benchmark', () => {
   test('measures free locks and a busy lock', { timeout: 900_000 }, async () => {
     const [node, redis] = [await start({}), await start({ kind: 'redis', args: durableRedis })];
-    const rows = [['package', 'figure', 'the package', "the library's lock", 'ratio', 'target']];
+    const sideTitles = ["the library's lock", 'ratio'];
+    const header = ['package', 'free locks a second', ...sideTitles];
+    header.push('p99 wait for a busy lock, ms', ...sideTitles);
+    const rows = [header, header.map((_, column) => (column === 0 ? '---' : '---:'))];
     for (const form of forms) {
       const sides = [await open(form, node, false), await open(form, redis, true)];
       for (const side of sides) {
         expect(await rateOf(side, { ...freeLocks, ms: warmUpMs })).toBeGreaterThan(0);
       }
-      const rates = await compare(sides, (side) => rateOf(side, freeLocks));
-      rows.push([form.title, 'free locks a second', ...rates, 'at least 0.8']);
-      const waits = await compare(sides, async ({ driver, library }) => {
+      const rates = await compare(sides, 5, (side) => rateOf(side, freeLocks));
+      const waits = await compare(sides, 3, async ({ driver, library }) => {
         return (await driver.loop({ ...busyLock, library })).p99WaitMs;
       });
-      rows.push([form.title, 'p99 wait for a busy lock, ms', ...waits, 'at most 0.1']);
+      rows.push([form.title, ...rates, ...waits]);
       await Promise.all(sides.map(({ driver }) => driver.stop()));
     }
-    process.stdout.write(`\n${table(rows)}\n`);
+    process.stdout.write(`\n${rows.map((cells) => `| ${cells.join(' | ')} |\n`).join('')}\n`);
     expect(await keyCount({ port: node })).toBe(0);
   });
 });
 
 /** Returns the median figure of each side, and the median and range of the rounds' ratios. */
-async function compare(sides: readonly Side[], measure: (side: Side) => Promise<number>) {
+async function compare(
+  sides: readonly Side[],
+  roundCount: number,
+  measure: (side: Side) => Promise<number>,
+) {
   const [ours = [], theirs = []] = await measureInRotation(sides, roundCount, measure);
   const ratios = ours.map((figure, round) => figure / (theirs[round] ?? 0));
   const range = [Math.min(...ratios), Math.max(...ratios)].map((each) => each.toFixed(2));
