@@ -121,9 +121,10 @@ describe.each(forms)('a waiter in $title', (form) => {
     const outcomes = names.map(async (name, at) => {
       const caller = driver.hold(name, { ...long, waitMs });
       // Some locks become free just before the caller gives up, and some just after that.
-      const freed = delay(endMs - performance.now() + (at - 40) ** 3 / 100).then(() =>
-        node.free(name),
-      );
+      // Under load, a driver can be late for all of these times, so the last lock waits for it.
+      const isLast = at === names.length - 1;
+      const due = isLast ? caller.ended : delay(endMs - performance.now() + (at - 40) ** 3 / 100);
+      const freed = due.then(() => node.free(name));
       await (how === 'taken' ? caller.token : delay(endMs - performance.now()));
       const outcome = await caller.end(how === 'taken' ? 'finish' : 'cancel');
       await freed;
@@ -287,9 +288,12 @@ describe.each(forms)('closing the Locks in $title', (form) => {
 });
 
 describe.each(forms)('the errors in $title', (form) => {
-  // After a failed login, StackExchange.Redis continues as `default`, which these nodes leave open.
-  // The C# package's own tests have a wrong password on a server that requires one.
-  const ignoresLogin = form.form === 'csharp';
+  /** After a failed login, StackExchange.Redis would continue as `default`. */
+  async function startWithoutDefaultUser(): Promise<Node> {
+    const node = await Node.start(form);
+    expect(String(await node.ask('ACL', 'SETUSER', 'default', 'off'))).toBe('OK');
+    return node;
+  }
 
   test("of a restart between two jobs don't reach the second", async () => {
     const node = await Node.start(form);
@@ -349,7 +353,7 @@ describe.each(forms)('the errors in $title', (form) => {
   });
 
   test("of wrong settings aren't retried", async () => {
-    const node = await Node.start(form);
+    const node = await startWithoutDefaultUser();
     const stranger = new TestAuthority();
     onTestFinished(() => stranger.remove());
     const cases = [
@@ -357,7 +361,7 @@ describe.each(forms)('the errors in $title', (form) => {
       [{}, 'other:job', /permission/i],
       [{ ca: stranger.cert }, 'app:job', /certificate|CertPath/i],
     ] as const;
-    for (const [settings, name, pattern] of cases.slice(ignoresLogin ? 1 : 0)) {
+    for (const [settings, name, pattern] of cases) {
       const ending = await (await node.open(settings)).hold(name, long).ended;
       expect(ending).toMatchObject({ outcome: 'refused', detail: expect.stringMatching(pattern) });
     }
@@ -371,16 +375,15 @@ describe.each(forms)('the errors in $title', (form) => {
   });
 
   test("of a wrong password for Sentinel don't become an outage", async ({ skip }) => {
-    // Jedis already fails when the application builds its client.
-    skip(ignoresLogin || form.form === 'java');
-    const node = await Node.start(form);
+    skip(form.form === 'java', 'Jedis already fails when the application builds its client');
+    const node = await startWithoutDefaultUser();
     const driver = await node.open({ mode: 'sentinel', password: 'wrong' });
     // The server delays its reply further each time.
     for (let count = 0; count < 8; count += 1) {
       const { outcome, detail } = await driver.hold('app:job', long).ended;
       expect([outcome, detail]).toEqual(['refused', expect.stringMatching(/password|auth/i)]);
     }
-  });
+  }, 120_000);
 
   test('spare a user who may only acquire, extend and release', async () => {
     const node = await Node.start(form);
