@@ -16,6 +16,8 @@ const (
 	releaseTime = 10 * time.Second
 	// A caller that is cancelled, or has got no lock, waits this long for its release.
 	briefTime = 250 * time.Millisecond
+	// Fewer late tokens may be due to a failover, or to a pause of this process.
+	lateTokensMax = 3
 )
 
 // A call is one owner's wait, lease and release.
@@ -66,7 +68,8 @@ func (c *call) wait(ctx context.Context) error {
 	woken := listener.add(c.owner)
 	defer listener.remove(c.owner)
 	end, ticket := c.beganAt.Add(c.Wait), "0"
-	var wasTooSlow, wasInOutage bool
+	var wasInOutage bool
+	var lateTimes []time.Time // of the tokens in a row that came too late
 	for {
 		words, isLastTry := c.lockWords(), !now().Before(end)
 		if !isLastTry {
@@ -91,7 +94,7 @@ func (c *call) wait(ctx context.Context) error {
 		case a.reply == nil && isLastTry:
 			return ErrTaken
 		case isPlace:
-			ticket = nextTicket
+			ticket, lateTimes = nextTicket, nil
 			listener.start()
 			sleep(ctx, min(again, end.Sub(now())), woken)
 		case !isGrant:
@@ -99,10 +102,11 @@ func (c *call) wait(ctx context.Context) error {
 		case now().Sub(a.sentAt) < c.TTL/3:
 			c.tokens, c.confirmedAt, c.grantedAt = tokens, a.sentAt, now()
 			return nil
-		case wasTooSlow && now().After(end.Add(outageTime)):
-			return fmt.Errorf("%w: each reply takes more than a third of the TTL; raise it", ErrOutage)
 		default:
-			wasTooSlow = true // A single late token may be due to a pause of this process.
+			lateTimes = append(lateTimes, now())
+			if len(lateTimes) >= lateTokensMax && now().Sub(lateTimes[0]) > outageTime {
+				return fmt.Errorf("%w: each reply takes more than a third of the TTL; raise it", ErrOutage)
+			}
 		}
 	}
 }

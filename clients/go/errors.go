@@ -24,10 +24,10 @@ var (
 	// ErrRefused means that a repetition wouldn't help, as with a wrong password or in a recovery
 	// period. The error also wraps that of go-redis.
 	ErrRefused = errors.New("the request was refused")
-	// ErrNested means that the context carries a lease for which the call would have to wait. It is
-	// also an ErrRefused.
-	ErrNested = fmt.Errorf("%w: the caller holds the lock, and would wait for itself; "+
-		"set Reentrant to share an exclusive lease, or one of the same mode", ErrRefused)
+	// ErrHeldByCaller comes in addition to ErrTaken or context.DeadlineExceeded, if the call's
+	// context carries a lease of the lock.
+	ErrHeldByCaller = errors.New("the caller itself holds it; " +
+		"set Reentrant to share an exclusive lease, or one of the same mode")
 	// ErrClosed means that the Locks was closed before the job began.
 	ErrClosed = errors.New("the Locks is closed")
 )

@@ -163,12 +163,6 @@ func (c *call) admit(lease *Lease) bool {
 	return true
 }
 
-// wouldWaitForItself allows a further read lock, and further permits until they run out.
-func wouldWaitForItself(t terms, own []*call) bool {
-	excludes := func(c *call) bool { return t.isExclusive() || c.isExclusive() || c.Shared != t.Shared }
-	return slices.ContainsFunc(own, excludes) || t.Limit > 0 && len(own) >= t.Limit
-}
-
 func (c *call) hasName(name string) bool {
 	return slices.Contains(c.names, name)
 }

@@ -119,19 +119,19 @@ func (l *Locks) acquire(ctx, parent context.Context, t terms) (*Lease, error) {
 	if err := t.complete(); err != nil {
 		return nil, err
 	}
-	own := l.findOwnCalls(ctx, t.names)
 	if t.Reentrant && ctx.Err() == nil {
-		if lease := join(parent, t, own); lease != nil {
+		if lease := join(parent, t, l.findOwnCalls(ctx, t.names)); lease != nil {
 			return lease, nil
 		}
 	}
 	c := newCall(ctx, l, t)
 	c.report(StageWait, nil)
-	err := ErrNested
-	if !wouldWaitForItself(t, own) {
-		err = c.acquire(ctx)
-	}
-	if err != nil {
+	// A call with the holder's context may come from another goroutine, so it has to wait.
+	if err := c.acquire(ctx); err != nil {
+		hasTimedOut := errors.Is(err, ErrTaken) || errors.Is(err, context.DeadlineExceeded)
+		if hasTimedOut && l.findOwnCalls(ctx, t.names) != nil {
+			err = fmt.Errorf("%w: %w", err, ErrHeldByCaller)
+		}
 		err = fmt.Errorf("can't acquire %s: %w", t.subject(), err)
 		c.report(StageFail, err)
 		return nil, err

@@ -4,6 +4,7 @@ package fencepost
 
 import (
 	"context"
+	"errors"
 	"testing"
 	"time"
 )
@@ -13,27 +14,45 @@ func TestNesting(t *testing.T) {
 	s := startServer(t)
 	reentrant := Options{Reentrant: true}
 
-	s.run(t, "a call fails at once if it would wait for itself", func(t *testing.T, l *Locks, name string) {
+	s.run(t, "a call can't pass its caller's lease", func(t *testing.T, l *Locks, name string) {
 		for _, each := range []struct {
 			outer, inner Options
 			want         error
 		}{
-			{Options{}, Options{}, ErrNested},
-			{Options{}, Options{Shared: true}, ErrNested},
-			{Options{Shared: true}, Options{}, ErrNested},
-			{Options{Shared: true}, reentrant, ErrNested},
-			{Options{Shared: true}, Options{Limit: 2}, ErrNested},
-			{Options{Limit: 1}, Options{Limit: 1}, ErrNested},
+			{Options{}, Options{}, ErrTaken},
+			{Options{}, Options{Shared: true}, ErrTaken},
+			{Options{Shared: true}, Options{}, ErrTaken},
+			{Options{Shared: true}, reentrant, ErrTaken},
+			{Options{Shared: true}, Options{Limit: 2}, ErrTaken},
+			{Options{Limit: 1}, Options{Limit: 1}, ErrTaken},
 			{Options{Limit: 2}, Options{Limit: 2}, nil},
 			{Options{Shared: true}, Options{Shared: true}, nil},
 			{Options{}, Options{Shared: true, Reentrant: true}, nil},
 			{Options{Limit: 1}, Options{Limit: 1, Reentrant: true}, nil},
 		} {
-			each.inner.Wait = Forever
 			outcome(t, l.Do(t.Context(), name, each.outer, func(ctx context.Context, _ *Lease) error {
 				return l.Do(ctx, name, each.inner, nothing)
 			}), each.want)
 		}
+	})
+
+	s.run(t, "a timeout says that the caller holds the lock", func(t *testing.T, l *Locks, name string) {
+		held := take(t, l, name, Options{}).Context()
+		brief, cancel := context.WithTimeout(held, 50*time.Millisecond)
+		defer cancel()
+		equal(t, errors.Is(l.Do(brief, name, Options{Wait: Forever}, nothing), ErrHeldByCaller), true)
+		equal(t, errors.Is(l.Do(held, name, Options{}, nothing), ErrHeldByCaller), true)
+		equal(t, errors.Is(l.Do(t.Context(), name, Options{}, nothing), ErrHeldByCaller), false)
+	})
+
+	s.run(t, "a goroutine that the holder has started waits its turn", func(t *testing.T, l *Locks, name string) {
+		child := make(chan error)
+		must(t, l.Do(t.Context(), name, Options{}, func(ctx context.Context, _ *Lease) error {
+			go func() { child <- l.Do(context.WithoutCancel(ctx), name, Options{Wait: Forever}, nothing) }()
+			s.untilWaiting(t, name, 1)
+			return nil
+		}))
+		must(t, <-child)
 	})
 
 	s.run(t, "the last one to leave releases the lock", func(t *testing.T, l *Locks, name string) {
@@ -63,7 +82,7 @@ func TestNesting(t *testing.T) {
 	s.run(t, "a call joins one of several locks, through another lease", func(t *testing.T, l *Locks, name string) {
 		names := []string{name + "a", name + "b"}
 		must(t, l.DoAll(t.Context(), names, Options{}, func(ctx context.Context, outer *Lease) error {
-			outcome(t, l.DoAll(ctx, []string{names[0], name}, reentrant, nothing), ErrNested)
+			outcome(t, l.DoAll(ctx, []string{names[0], name}, reentrant, nothing), ErrTaken)
 			return l.Do(ctx, name, Options{}, func(ctx context.Context, _ *Lease) error {
 				return l.Do(ctx, names[1], reentrant, func(_ context.Context, inner *Lease) error {
 					equal(t, inner.Token(), outer.Tokens()[1])

@@ -157,7 +157,7 @@ export class Driver {
     return this.#call({ op: 'hold', ...names, ...options });
   }
 
-  elect(name: string, options: { readonly ttlMs: number; readonly value?: string }): Caller {
+  elect(name: string, options: Pick<Options, 'ttlMs' | 'label'> & { value?: string }): Caller {
     return this.#call({ op: 'elect', name, ...options });
   }
 

@@ -4,7 +4,6 @@ import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { connect, createServer, type Socket } from 'node:net';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import { pipeline } from 'node:stream';
 import { setTimeout as delay } from 'node:timers/promises';
 import { describe, expect, onTestFinished, test } from 'vitest';
 import { addressOf } from '../../src/server/listener.ts';
@@ -34,18 +33,10 @@ describe.each(forms)('a caller in $title', (form) => {
   test('gets a free lock although a firewall has forgotten the connection', async ({ skip }) => {
     skip(form.form === 'csharp', "StackExchange.Redis can't be told to replace its connection");
     const node = await Node.start(form);
-    const sockets: Socket[] = [];
-    const firewall = createServer((client) => {
-      const server = connect(node.tlsPort, '127.0.0.1');
-      sockets.push(client, server);
-      pipeline(client, server, client, () => undefined);
+    const { port, sockets } = await startRelay(node, (client, server) => {
+      client.pipe(server).pipe(client);
     });
-    onTestFinished(() => {
-      firewall.close();
-      for (const socket of sockets) socket.destroy();
-    });
-    await once(firewall.listen(0, '127.0.0.1'), 'listening');
-    const driver = await node.open({ ports: [addressOf(firewall).port] });
+    const driver = await node.open({ ports: [port] });
     expect(await runJob(driver)).toBe('ok');
     const oldCount = sockets.length;
     for (const socket of sockets) socket.unpipe().pause();
@@ -74,6 +65,23 @@ describe.each(forms)('a caller in $title', (form) => {
       expect(call('EXISTS', 'app:job')).toMatch(/\b0$/m);
     },
   );
+
+  test('ends an endless wait if every token arrives too late to be trusted', async () => {
+    const node = await Node.start(form);
+    let delayMs = 0;
+    const link = await startRelay(node, (client, server) => {
+      client.pipe(server);
+      server.on('data', (chunk) => setTimeout(() => client.write(chunk), delayMs));
+    });
+    const driver = await node.open({ ports: [link.port] });
+    expect(await runJob(driver)).toBe('ok');
+    delayMs = 450;
+    const caller = driver.elect('app:job', { ttlMs: 480 });
+    const detail = expect.stringMatching(/raise .*(ttl|it)/i);
+    expect(await caller.ended).toMatchObject({ outcome: 'outage', detail });
+    expect(caller.hasToken).toBe(false);
+    await expect.poll(() => node.ask('EXISTS', 'app:job')).toBe(0);
+  });
 
   test('releases its lock after an outage of five seconds', async () => {
     const node = await Node.start(form);
@@ -138,6 +146,22 @@ async function open(form: Form, port: number): Promise<Driver> {
   const driver = await Driver.start(form, { mode: 'address', ports: [port], name: 'worker' });
   onTestFinished(() => driver.stop());
   return driver;
+}
+
+/** Listens on a new port, and lets `join` link each client with its own connection to the node. */
+async function startRelay(node: Node, join: (client: Socket, server: Socket) => void) {
+  const sockets: Socket[] = [];
+  const relay = createServer({ noDelay: true }, (client) => {
+    const server = connect({ port: node.tlsPort, host: '127.0.0.1', noDelay: true });
+    sockets.push(...[client, server].map((socket) => socket.on('error', () => undefined)));
+    join(client, server);
+  });
+  onTestFinished(() => {
+    relay.close();
+    for (const socket of sockets) socket.destroy();
+  });
+  await once(relay.listen(0, '127.0.0.1'), 'listening');
+  return { port: addressOf(relay).port, sockets };
 }
 
 /** Starts a server on port 7379 of a new network namespace. */

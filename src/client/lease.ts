@@ -1,6 +1,7 @@
 import { AsyncResource } from 'node:async_hooks';
 import type { Words } from './command-keys.ts';
 import { ClosedError, ReplyError } from './errors.ts';
+import { LateTokens } from './late-tokens.ts';
 import { lockInfoOf } from './lock-info.ts';
 import { badOption } from './options/option-values.ts';
 import { generateOwner, ownerInTransit } from './owners.ts';
@@ -191,12 +192,14 @@ export class Lease implements Leftover {
     });
     if (set.reply === null && !set.isRepeated) return undefined;
     // This returns the token, and shows whether an earlier copy of the SET has succeeded.
+    const lateTokens = new LateTokens(key);
     while (!this.#isOver) {
       const answer = await this.nodes.request(['KEXTEND', key, owner, ttlMs], options);
       const { reply: token, sentAtMs, link } = answer;
       if (typeof token !== 'number') return undefined;
       const grant = { kind: 'grant', token, sentAtMs, node: link.lane.node } as const;
       if (this.trustedMs(grant) > 0) return grant;
+      lateTokens.add();
     }
     return undefined;
   }

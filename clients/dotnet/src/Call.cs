@@ -17,6 +17,9 @@ internal sealed class Call(Locks locks, string[] names, string owner, LockOption
     /// <summary>A call that has failed or is cancelled waits this long for its release, which then continues in the background.</summary>
     private const int GraceMs = 250;
 
+    /// <summary>Fewer late tokens may be due to a failover, or to a pause of this process.</summary>
+    private const int LateTokenCountMax = 3;
+
     private readonly Lock _gate = new();
     private readonly CancellationTokenSource _ended = new();
     private readonly object[] _keys = [.. names.Select(name => (object)(RedisKey)name)];
@@ -129,7 +132,7 @@ internal sealed class Call(Locks locks, string[] names, string owner, LockOption
         object[] mode = options.Shared ? ["SHARED"] : options.Limit is { } limit ? ["LIMIT", limit] : [];
         var ticket = "0";
         var isUnreachable = false;
-        double? slowSinceMs = null;
+        List<double> lateTimesMs = []; // of the tokens in a row that came too late
         while (true)
         {
             var woken = locks.WakeUps.Expect(owner);
@@ -153,14 +156,15 @@ internal sealed class Call(Locks locks, string[] names, string owner, LockOption
             if (reply.IsNull) return null;
             if (reply.Length == 2 && reply[1].Resp2Type != ResultType.Integer)
             {
-                (ticket, slowSinceMs) = (reply[1].ToString(), null);
+                ticket = reply[1].ToString();
+                lateTimesMs.Clear();
                 await Clock.WaitAsync(woken, Math.Min(Clock.NowMs + (long)reply[0], endMs), stop).ConfigureAwait(false);
                 continue;
             }
             if (Clock.NowMs < answer.SentMs + (_ttlMs / 3.0)) return answer; // 4
             // Each repetition renews the lease, so even a wait without an end must give up.
-            slowSinceMs ??= Clock.NowMs;
-            if (Clock.NowMs > (double.IsFinite(endMs) ? endMs : slowSinceMs) + Sender.PatienceMs)
+            lateTimesMs.Add(Clock.NowMs);
+            if (lateTimesMs.Count >= LateTokenCountMax && Clock.NowMs > lateTimesMs[0] + Sender.PatienceMs)
             {
                 throw new LockOutageException($"the replies for {Subject} take more than a third of its Ttl of {_ttlMs} ms; raise the Ttl");
             }

@@ -10,7 +10,7 @@ public abstract class LockException : Exception
 /// <summary>A leader has replied that the lock was still taken at the end of the wait.</summary>
 public sealed class LockTakenException : LockException
 {
-    private const string Advice = "Set LockOptions.Reentrant to join its lease, which must be exclusive or have the same mode.";
+    private const string Advice = "LockOptions.Reentrant joins only the lease of a surrounding RunAsync, if that is exclusive or has the same mode.";
 
     internal LockTakenException(string subject, bool isHeldByCaller)
         : base(isHeldByCaller ? $"{subject} is held by this call's own caller. {Advice}" : $"{subject} is taken", null) =>

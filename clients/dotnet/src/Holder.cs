@@ -14,12 +14,11 @@ public sealed partial record Holder(string? Owner, long Token)
     /// <summary>The <see cref="ElectionOptions.Value"/> that a leader has published.</summary>
     public string? Value => ValuePattern.Match(Owner ?? "") is { Success: true } match ? match.Groups[1].Value : null;
 
-    internal static string NewOwner(string? label) =>
-        label is null ? $"{ProcessName}:{Guid.NewGuid()}" : $"{ProcessName}:label({label}):{Guid.NewGuid()}";
+    internal static string NewOwner(string? label) => $"{StartOfOwner(label)}:{Guid.NewGuid()}";
 
     /// <summary>The server recognizes both forms as a standby, whose long wait raises no alert.</summary>
-    internal static string NewCandidate(string? value) =>
-        value is null ? $"{ProcessName}:election-candidate:{Guid.NewGuid()}" : $"{NewOwner(null)}:value({value})";
+    internal static string NewCandidate(string? label, string? value) =>
+        value is null ? $"{StartOfOwner(label)}:election-candidate:{Guid.NewGuid()}" : $"{NewOwner(label)}:value({value})";
 
     /// <summary>Decodes the reply to KGET.</summary>
     internal static Holder[] AllOf(RedisResult reply) => reply.IsNull
@@ -27,6 +26,8 @@ public sealed partial record Holder(string? Owner, long Token)
         : [.. ((RedisResult[])reply.ToDictionary()["holders"]!)
             .Select(holder => holder.ToDictionary())
             .Select(fields => new Holder((string?)fields["owner"], (long)fields["token"]))];
+
+    private static string StartOfOwner(string? label) => label is null ? ProcessName : $"{ProcessName}:label({label})";
 
     [GeneratedRegex(@":[0-9a-f-]{36}:value\((.*)\)\z", RegexOptions.Singleline)]
     private static partial Regex ValuePattern { get; }

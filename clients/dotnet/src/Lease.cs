@@ -35,6 +35,10 @@ public sealed class Lease : IAsyncDisposable
         }
     }
 
+    /// <summary>Returns a further share in the same hold, or null if this one has ended or doesn't cover the request.</summary>
+    internal Lease? TryJoin(string[] names, LockOptions request, CancellationToken cancellation) =>
+        !IsLost && _call.TryJoin(names, request) ? new(_call, names, cancellation) : null;
+
     /// <summary>Throws if <see cref="IsLost"/> is true. Call it before a write that can't carry the token.</summary>
     /// <exception cref="LockLostException">The lease is lost or released.</exception>
     public void ThrowIfLost()

@@ -14,7 +14,10 @@ public sealed class Locks : IAsyncDisposable
 
     private readonly CancellationTokenSource _closed = new();
 
-    /// <summary>The calls that the current asynchronous flow and its callers have made.</summary>
+    /// <summary>The leases of the jobs that the current asynchronous flow is part of. Only these can be joined.</summary>
+    private readonly AsyncLocal<ImmutableList<Lease>?> _jobLeases = new();
+
+    /// <summary>The calls that the flow and its callers have made. Their leases may have been passed on, so they only explain a timeout.</summary>
     private readonly AsyncLocal<ImmutableList<Call>?> _ownCalls = new();
 
     private int _workCount;
@@ -99,6 +102,8 @@ public sealed class Locks : IAsyncDisposable
         var lease = await AcquireAsync(names, options, cancellation).ConfigureAwait(true);
         await using var release = lease.ConfigureAwait(false);
         using var stop = CancellationTokenSource.CreateLinkedTokenSource(cancellation, lease.Lost);
+        // A loop that starts each job from the previous one must not collect their leases.
+        _jobLeases.Value = (_jobLeases.Value ?? []).RemoveAll(outer => outer.IsLost).Add(lease);
         try
         {
             var result = await job(lease, stop.Token).ConfigureAwait(false);
@@ -118,7 +123,7 @@ public sealed class Locks : IAsyncDisposable
     public Task<Lease> CampaignAsync(string name, ElectionOptions? options = null, CancellationToken cancellation = default)
     {
         options ??= new();
-        return Enter([name], new() { Ttl = options.Ttl, Wait = Timeout.InfiniteTimeSpan }, Holder.NewCandidate(options.Value), cancellation);
+        return Enter([name], new() { Ttl = options.Ttl, Wait = Timeout.InfiniteTimeSpan }, Holder.NewCandidate(options.Label, options.Value), cancellation);
     }
 
     /// <summary>
@@ -185,13 +190,13 @@ public sealed class Locks : IAsyncDisposable
         if (names.Length == 0 || names.Any(string.IsNullOrEmpty)) throw new ArgumentException("A lock needs a name.", nameof(names));
         options.Validate();
         if (cancellation.IsCancellationRequested) return Task.FromCanceled<Lease>(cancellation);
-        var own = _ownCalls.Value ?? [];
-        if (options.Reentrant && own.Find(outer => outer.TryJoin(names, options)) is { } joined)
+        foreach (var outer in (options.Reentrant ? _jobLeases.Value : null) ?? [])
         {
-            return Task.FromResult(new Lease(joined, names, cancellation));
+            if (outer.TryJoin(names, options, cancellation) is { } joined) return Task.FromResult(joined);
         }
         if (Closed.IsCancellationRequested) return Task.FromException<Lease>(ExplainStop(cancellation));
         var call = new Call(this, [.. names.Distinct()], owner, options);
+        var own = _ownCalls.Value ?? [];
         // One loop may start thousands of waits, so don't scan the list for each.
         if (BitOperations.IsPow2(own.Count)) own = own.RemoveAll(outer => outer.Ended.IsCancellationRequested);
         _ownCalls.Value = own.Add(call);

@@ -25,8 +25,8 @@ public sealed record LockOptions
     public string? Label { get; init; }
 
     /// <summary>
-    /// Joins a lease of the call's own caller, if that is still trusted, and is exclusive or has the same mode. The lease keeps its options,
-    /// and the last one to leave releases it. Tasks that the holder has started count as its calls, so they can run at the same time.
+    /// Inside a job of <c>RunAsync</c>, joins that job's lease if it is still trusted, and is exclusive or has the same mode. The lease keeps its
+    /// options, and the last one to leave releases it. Tasks that the job has started count as its calls, so they can run at the same time.
     /// </summary>
     public bool Reentrant { get; init; }
 
@@ -49,4 +49,7 @@ public sealed record ElectionOptions
 
     /// <summary>A text that followers read as <see cref="Holder.Value"/>, such as the leader's address.</summary>
     public string? Value { get; init; }
+
+    /// <inheritdoc cref="LockOptions.Label"/>
+    public string? Label { get; init; }
 }

@@ -13,10 +13,11 @@ internal static class ReentrancyTests
 
     public static async Task TheLastOneToLeaveReleases(Scene s)
     {
-        var outer = await s.Locks.AcquireAsync([$"{{{s.Name}}}:2", s.Name]);
-        Check(await s.Locks.RunAsync(s.Name, Reentrant, (inner, _) => Task.FromResult(inner.Token)) == outer.Tokens[1]);
-        var inner = await s.Locks.AcquireAsync(s.Name, Reentrant with { Shared = true });
-        await outer.ReleaseAsync();
+        var (outer, inner) = await s.Locks.RunAsync([$"{{{s.Name}}}:2", s.Name], null, async (outer, stop) =>
+        {
+            Check(await s.Locks.RunAsync(s.Name, Reentrant, (inner, _) => Task.FromResult(inner.Token), stop) == outer.Tokens[1]);
+            return (outer, await s.Locks.AcquireAsync(s.Name, Reentrant with { Shared = true }, stop));
+        });
         await outer.ReleaseAsync();
         Check(await s.IsHeldAsync() && outer.IsLost && !inner.IsLost && inner.Owner == outer.Owner);
         await inner.ReleaseAsync();
@@ -27,6 +28,26 @@ internal static class ReentrancyTests
     {
         await using var other = await Task.Run(() => s.Locks.AcquireAsync(s.Name, Reentrant));
         Check(!(await Throws<LockTakenException>(() => s.Locks.AcquireAsync(s.Name, Reentrant))).IsHeldByCaller);
+    }
+
+    public static async Task AHandleIsNeverJoinedBecauseItMayHaveBeenPassedOn(Scene s)
+    {
+        await using var handle = await s.Locks.AcquireAsync(s.Name, Reentrant);
+        Check(await s.Locks.TryAcquireAsync(s.Name, Reentrant) is null);
+    }
+
+    public static async Task ATaskThatOutlivesItsJobDoesNotJoin(Scene s)
+    {
+        TaskCompletionSource ended = new();
+        async Task<Lease?> TryLaterAsync()
+        {
+            await ended.Task;
+            return await s.Locks.TryAcquireAsync(s.Name, Reentrant);
+        }
+        var (late, survivor) = await s.Locks.RunAsync(s.Name, null, async (_, stop) => (TryLaterAsync(), await s.Locks.AcquireAsync(s.Name, Reentrant, stop)));
+        ended.SetResult();
+        Check(await late is null);
+        await survivor.ReleaseAsync();
     }
 
     public static async Task AJobThatRunsBesideItsStarterDoesNotShareItsLease(Scene s)
@@ -51,11 +72,15 @@ internal static class ReentrancyTests
 
     public static async Task NoCallJoinsALeaseThatIsLostOrReleased(Scene s)
     {
-        var lost = await s.Locks.AcquireAsync(s.Name, new() { Ttl = Seconds(6), MaxHold = Seconds(0.1) });
-        await Cancelled(lost.Lost);
-        var released = await s.Locks.AcquireAsync(s.Name, Scene.Patient with { Reentrant = true });
-        await released.ReleaseAsync();
-        await using var last = await s.Locks.AcquireAsync(s.Name, Reentrant);
-        Check(lost.Token < released.Token && released.Token < last.Token);
+        await Throws<LockLostException>(() => s.Locks.RunAsync(s.Name, new() { Ttl = Seconds(6), MaxHold = Seconds(0.1) }, async (lost, _) =>
+        {
+            await Cancelled(lost.Lost);
+            await s.Locks.RunAsync(s.Name, Scene.Patient with { Reentrant = true }, async (released, _) =>
+            {
+                await released.ReleaseAsync();
+                await using var last = await s.Locks.AcquireAsync(s.Name, Reentrant, CancellationToken.None);
+                Check(lost.Token < released.Token && released.Token < last.Token);
+            }, CancellationToken.None);
+        }));
     }
 }

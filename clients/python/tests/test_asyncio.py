@@ -134,6 +134,43 @@ async def test_nested_call_waits_and_joins_only_on_request(server, name):
 
 
 @in_loop
+async def test_block_is_joined_by_its_tasks_but_not_by_a_sibling_generator(server, name):
+    async def token():
+        async with locks.hold(name, reentrant=True) as lease:
+            return lease.token
+
+    async def stream():
+        async with locks.hold(name, reentrant=True) as lease:
+            yield await token() == lease.token
+
+    async with connect(server) as locks:
+        async with locks.hold(name) as lease:
+            assert await asyncio.create_task(token()) == lease.token
+        async with aclosing(stream()) as first:
+            assert await anext(first)
+            with pytest.raises(LockTakenError):
+                await anext(stream())
+        handle = await locks.acquire(name, reentrant=True)
+        with pytest.raises(LockTakenError):
+            await token()
+        await handle.release()
+
+
+@in_loop
+async def test_deadline_ends_the_release_of_a_handle_on_a_frozen_node(server, name):
+    async with connect(server) as locks:
+        lease, began_at = await locks.acquire(name), time.monotonic()
+        with server.frozen(), pytest.raises(TimeoutError):
+            async with asyncio.timeout(0.1):
+                try:
+                    await asyncio.Event().wait()
+                finally:
+                    await lease.release()
+        assert time.monotonic() - began_at < 5  # A release would wait for ten seconds.
+    assert not server.admin.exists(name)
+
+
+@in_loop
 async def test_another_thread_or_the_collector_releases(server, name):
     async def abandoned():
         async with locks.hold(f"{name}:abandoned"):

@@ -7,7 +7,7 @@ import threading
 import time
 import weakref
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import ExitStack
+from contextlib import ExitStack, contextmanager
 from contextvars import Context, ContextVar, copy_context
 from decimal import Decimal
 
@@ -65,6 +65,9 @@ def test_another_thread_releases_a_handle_while_its_taker_waits_again(server, lo
     first = locks.acquire(name)
     with pytest.raises(LockTakenError, match="the caller itself holds it"):
         locks.acquire(name, reentrant=True)
+    with pytest.raises(NestedLockError, match="detach"):
+        locks.acquire(name, wait=5)
+    first.detach()
     pool.submit(lambda: until(lambda: server.waiters(name)) or first.release())
     with locks.hold(name, wait=30) as second:
         assert second.token > first.token
@@ -193,6 +196,46 @@ def test_pooled_thread_is_not_the_holder_of_a_stream_that_it_has_advanced(locks,
     with pytest.raises(LockTakenError):
         copy_context().run(locks.acquire, name, reentrant=True)
     assert list(response) == []
+
+
+def test_generator_joins_only_its_own_block(locks, name):
+    def stream():
+        with locks.hold(name, reentrant=True) as outer:
+            while True:
+                with locks.hold(name, reentrant=True) as inner:
+                    yield inner.token == outer.token
+
+    first = stream()
+    assert next(first)
+    with pytest.raises(NestedLockError):
+        next(stream())
+    with pytest.raises(NestedLockError):
+        locks.acquire(name, reentrant=True)
+    assert next(first)
+    first.close()
+
+
+def test_lease_that_may_have_been_passed_on_is_not_joined(locks, name):
+    def enter_stack():
+        with ExitStack() as stack:
+            stack.enter_context(locks.hold(name))
+            return stack.pop_all().close
+
+    for take in (enter_stack, lambda: locks.acquire(name, reentrant=True).release):
+        release = take()
+        with pytest.raises(NestedLockError):
+            locks.acquire(name, reentrant=True, wait=5)
+        release()
+
+
+def test_block_is_joined_through_the_applications_context_manager(locks, name):
+    @contextmanager
+    def locked():
+        with locks.hold(name, reentrant=True) as lease:
+            yield lease
+
+    with locked() as outer, locked() as inner:
+        assert inner.token == outer.token
 
 
 def test_each_failed_wait_has_one_event(server, locks, name, events, pool):

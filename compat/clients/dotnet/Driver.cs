@@ -111,7 +111,7 @@ async Task<object> HoldAsync(Order order, Caller caller)
 
 async Task<object> ElectAsync(Order order, Caller caller)
 {
-    var options = new ElectionOptions { Ttl = TimeSpan.FromMilliseconds(order.TtlMs), Value = order.Value };
+    var options = new ElectionOptions { Ttl = TimeSpan.FromMilliseconds(order.TtlMs), Value = order.Value, Label = order.Label };
     await using var lease = await locks.CampaignAsync(order.Name!, options, caller.Cancellation.Token);
     await WorkAsync(order, caller, lease);
     await lease.ReleaseAsync();

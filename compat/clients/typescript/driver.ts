@@ -60,14 +60,14 @@ class Caller {
 
   /** Leads for one term, as the other clients do. */
   async #elect(): Promise<void> {
-    const { name, ttlMs, value } = this.#request;
+    const { id: _id, op: _op, name, ...options } = this.#request;
     const resigned = new AbortController();
     const signal = AbortSignal.any([this.#canceller.signal, resigned.signal]);
     const onElected = async (lock: Lock): Promise<void> => {
       await this.#work(lock);
       resigned.abort(lock.signal.reason ?? 'finished');
     };
-    await locks.elect(name, { ttlMs, onElected, signal, ...(value !== undefined && { value }) });
+    await locks.elect(name, { ...options, onElected, signal });
     if (signal.reason !== 'finished') throw signal.reason;
   }
 

@@ -34,7 +34,7 @@ class Options(TypedDict, total=False):
     label: str | None
     """Becomes part of the owner, for example a trace id."""
     reentrant: bool
-    """Joins the lease that the caller holds. That lease keeps its own options."""
+    """Joins the lease of a surrounding `with` block or job. That lease keeps its own options."""
 
 
 @dataclass(frozen=True, slots=True)

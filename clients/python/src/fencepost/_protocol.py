@@ -28,6 +28,8 @@ RELEASE_SECONDS = 10
 # A caller that is cancelled, or has got no lock, waits this long for its release.
 BRIEF_SECONDS = 0.5
 FOLLOW_SECONDS = 1
+# Fewer late tokens may be due to a failover, or to a pause of this process.
+_LATE_TOKENS_MAX = 3
 
 
 def run_call(call: Call, listener: Listener) -> Steps[None]:
@@ -53,7 +55,8 @@ def _acquire(call: Call, listener: Listener) -> Steps[None]:
     """Rules 2 to 4. Returns without tokens if the caller has left."""
     engine, terms = call.engine, call.terms
     wait_end, ticket = call.began_at + terms.wait, "0"
-    is_outage_reported = was_too_slow = False
+    is_outage_reported = False
+    late_times: list[float] = []  # of the tokens in a row that came too late
 
     def should_stop() -> bool:
         if engine.is_closed:
@@ -96,6 +99,7 @@ def _acquire(call: Call, listener: Listener) -> Steps[None]:
             case [int(again_ms), bytes() | str() as next_ticket]:
                 # A new subscription, or its failure, ends the sleep, so polling would gain little.
                 seconds = max(again_ms / 1000, 0.25 if listener.start() else 0)
+                late_times.clear()
                 ticket, sleep_end = _to_text(next_ticket), min(wait_end, now() + seconds)
                 while now() < sleep_end and not (call.is_woken or should_stop()):
                     yield sleep_end
@@ -105,11 +109,10 @@ def _acquire(call: Call, listener: Listener) -> Steps[None]:
                     call.confirmed_at, call.granted_at = command.sent_at, now()
                     call.tokens = tokens
                     return
-                # A single late token may be due to a pause of this process.
-                if was_too_slow and now() > wait_end + OUTAGE_SECONDS:
+                late_times.append(now())
+                if len(late_times) >= _LATE_TOKENS_MAX and now() > late_times[0] + OUTAGE_SECONDS:
                     problem = "each reply takes more than a third of ttl; raise ttl"
                     raise LockOutageError(f"{call.subject} can't be held: {problem}")
-                was_too_slow = True
 
 
 def _keep(call: Call) -> Steps[None]:

@@ -22,7 +22,7 @@ from fencepost._calls import Call, Holder, Hook, Names, Options, Terms
 from fencepost._engine import Callback, Client, Engine, Routine, Steps, now
 from fencepost._errors import LockCancelledError, LocksClosedError, NestedLockError
 from fencepost._inbox import Bell, Inbox
-from fencepost._lease import BaseLease
+from fencepost._lease import JOIN_ADVICE, BaseLease, find_block
 from fencepost._protocol import (
     BRIEF_SECONDS,
     FOLLOW_SECONDS,
@@ -47,11 +47,11 @@ class Lease(BaseLease):
     def release(self) -> None:
         """Releases the lock, and raises `LockLostError` if the lease was lost before.
 
-        It waits up to ten seconds for the server, but only briefly once `cancel` is set, and never
-        in a finalizer. A repetition does nothing.
+        It waits up to ten seconds for the server, but only briefly once `cancel` is set or during
+        Ctrl-C, and never in a finalizer. A repetition does nothing.
         """
         if self in self._call.leases:
-            self._release(RELEASE_SECONDS)
+            self._release(self._seconds_to_release_after(sys.exception()))
             self._raise_loss()
 
     def _wait(self, cancel: threading.Event | None) -> None:
@@ -63,7 +63,7 @@ class Lease(BaseLease):
             if self._would_wait_for_own_thread():
                 raise NestedLockError(
                     f"this thread already holds {call.subject}, and would wait for itself; "
-                    "pass reentrant=True to share an exclusive lease, or one of the same mode"
+                    f"{JOIN_ADVICE}; detach() a lease that you pass to another thread"
                 )
             call.is_cancelled = cancel is not None and cancel.is_set()
             self._start()
@@ -180,7 +180,7 @@ class Locks:
 
     @contextmanager
     def _hold(self, terms: Terms, cancel: threading.Event | None) -> Generator[Lease]:
-        lease = Lease(self._get_engine().listener, terms, self._hook, is_block=True)
+        lease = Lease(self._get_engine().listener, terms, self._hook, find_block())
         try:
             lease._wait(cancel)
             yield lease

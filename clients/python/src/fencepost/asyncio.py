@@ -11,7 +11,7 @@ from typing import Any, Self, Unpack
 from fencepost._calls import Holder, Hook, Names, Options, Terms
 from fencepost._engine import Callback, Client, Engine, Routine
 from fencepost._errors import LocksClosedError
-from fencepost._lease import BaseLease
+from fencepost._lease import BaseLease, find_block
 from fencepost._protocol import (
     BRIEF_SECONDS,
     FOLLOW_SECONDS,
@@ -36,11 +36,11 @@ class Lease(BaseLease):
     async def release(self) -> None:
         """Releases the lock, and raises `LockLostError` if the lease was lost before.
 
-        It waits up to ten seconds for the server. A repetition does nothing. From another thread,
-        call `release_soon` instead.
+        It waits up to ten seconds for the server, but only briefly during a cancellation. A
+        repetition does nothing. From another thread, call `release_soon` instead.
         """
         if self in self._call.leases:
-            await self._release(RELEASE_SECONDS)
+            await self._release(self._seconds_to_release_after(sys.exception()))
             self._raise_loss()
 
     async def _wait(self) -> None:
@@ -154,7 +154,7 @@ class Locks:
 
     @asynccontextmanager
     async def _hold(self, terms: Terms) -> AsyncGenerator[Lease]:
-        lease = Lease(self._get_engine().listener, terms, self._hook, is_block=True)
+        lease = Lease(self._get_engine().listener, terms, self._hook, find_block())
         try:
             await lease._wait()
             yield lease

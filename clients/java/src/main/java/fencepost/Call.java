@@ -26,7 +26,10 @@ final class Call {
   static final long RELEASE_MS = 10_000;
 
   /** A caller that is cancelled, or has got no lock, waits this long for its release. */
-  private static final long BRIEF_MS = 250;
+  static final long BRIEF_MS = 250;
+
+  /** Fewer late tokens may be due to a failover, or to a pause of this process. */
+  private static final int LATE_TOKENS_MAX = 3;
 
   final Locks locks;
   final List<Rawable> keys;
@@ -92,8 +95,12 @@ final class Call {
     long endMs = beganAtMs + options.waitMs();
     byte[] ticket = {'0'};
     var kind = Kind.ACQUISITION;
-    for (boolean wasTooSlow = false; ; ) {
+    var lateTimesMs = new ArrayList<Long>(); // of the tokens in a row that came too late
+    while (true) {
       boolean isLastTry = nowMs() >= endMs;
+      if (isLastTry) {
+        locks.slowReleases.await(keys);
+      }
       var answer = askForLock(kind, isLastTry ? null : ticket, endMs);
       var reply = answer.reply();
       if (reply == null && isLastTry) {
@@ -102,6 +109,7 @@ final class Call {
       if (reply instanceof List<?> place && place.size() == 2
           && place.get(0) instanceof Long againMs && place.get(1) instanceof byte[] nextTicket) {
         ticket = nextTicket;
+        lateTimesMs.clear();
         locks.listener.start();
         boolean isWoken = woken.tryAcquire(Math.min(againMs, endMs - nowMs()), MILLISECONDS);
         woken.drainPermits();
@@ -111,11 +119,12 @@ final class Call {
         confirmedAtMs = answer.sentAtMs();
         grantedAtMs = nowMs();
         return;
-      } else if (wasTooSlow && nowMs() > endMs + OUTAGE_MS) {
-        throw new LockException.Outage(
-            subject, "each reply takes more than a third of the ttl; raise it", null);
       } else {
-        wasTooSlow = true; // A single late token may be due to a pause of this process.
+        lateTimesMs.add(nowMs());
+        if (lateTimesMs.size() >= LATE_TOKENS_MAX && nowMs() > lateTimesMs.getFirst() + OUTAGE_MS) {
+          throw new LockException.Outage(
+              subject, "each reply takes more than a third of the ttl; raise it", null);
+        }
         kind = Kind.TURN;
       }
     }
@@ -256,7 +265,7 @@ final class Call {
   }
 
   /** Ends one share in the lease, and releases the lock if that was the last one. */
-  void leave(Lease lease, boolean isCancelled) {
+  void leave(Lease lease, long waitMs) {
     boolean isLast;
     synchronized (this) {
       final boolean isHeld = !isLost();
@@ -271,7 +280,10 @@ final class Call {
       }
     }
     if (isLast) {
-      awaitRelease(isCancelled ? BRIEF_MS : RELEASE_MS);
+      awaitRelease(waitMs);
+      if (!released.isDone()) {
+        locks.slowReleases.add(keys, released);
+      }
     }
     var loss = findLoss();
     if (loss != null) {

@@ -11,8 +11,16 @@ import java.util.concurrent.TimeoutException;
 
 /** One hold of a lock, which is extended until it is closed. Any thread may use and close it. */
 public final class Lease implements AutoCloseable {
+  /** Any close may be a cancellation, because try-with-resources hides the job's exception. */
+  private static final long CLOSE_MS = 600;
+
   final Call call;
-  final Thread thread = Thread.currentThread();
+
+  /** The thread that works under this lease, or null. The mutex of {@link Locks} guards it. */
+  Thread thread;
+
+  /** Whether that thread is inside {@link #run}. Any other lease may have been passed on. */
+  boolean isRunning;
 
   /** Becomes true at a loss, or false if the lease is closed first. */
   final CompletableFuture<Boolean> ended = new CompletableFuture<>();
@@ -97,7 +105,7 @@ public final class Lease implements AutoCloseable {
 
   /**
    * Declares that the thread that has acquired this lease no longer works under it, and returns the
-   * lease. That thread's later calls then wait for it like anyone else's, and never join it. Call
+   * lease. That thread's later calls then wait for it like anyone else's, instead of failing. Call
    * this before you pass the lease to another thread.
    */
   public Lease detach() {
@@ -106,8 +114,8 @@ public final class Lease implements AutoCloseable {
   }
 
   /**
-   * Runs the job, and then closes the lease. Unlike try-with-resources, this sees the job's
-   * InterruptedException, and then doesn't wait for a slow release.
+   * Runs the job in this thread, and then closes the lease. The job's reentrant calls can join the
+   * lease. Unless the job is interrupted, this waits up to ten seconds for the release.
    *
    * @throws LockException.Lost if the lease was lost; it suppresses the job's own exception
    */
@@ -115,31 +123,36 @@ public final class Lease implements AutoCloseable {
     T result;
     try {
       check();
+      call.locks.own(this, true);
       result = job.run(this);
     } catch (Throwable failure) {
       try {
-        detach().call.leave(this, failure instanceof InterruptedException);
+        leave(failure instanceof InterruptedException ? Call.BRIEF_MS : Call.RELEASE_MS);
       } catch (LockException.Lost loss) {
         loss.addSuppressed(failure);
         throw loss;
       }
       throw failure;
     }
-    close();
+    leave(Call.RELEASE_MS);
     return result;
   }
 
   /**
    * Releases the lock. A second call does nothing.
    *
-   * <p>It waits up to ten seconds for the server, but only a quarter of a second in an interrupted
-   * thread. The release then continues in the background, and {@link Locks#close} waits for it. If
-   * no node replies, the job's result stands, and the lock expires.
+   * <p>It returns within a second. A slower release continues in the background, where
+   * {@link Locks#close} and the end of the program wait up to ten seconds for it. If no node
+   * replies, the job's result stands, and the lock expires.
    *
    * @throws LockException.Lost if the lease was lost before this call
    */
   @Override
   public void close() {
-    detach().call.leave(this, false);
+    leave(CLOSE_MS);
+  }
+
+  private void leave(long waitMs) {
+    detach().call.leave(this, waitMs);
   }
 }

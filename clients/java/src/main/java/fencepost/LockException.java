@@ -49,8 +49,9 @@ public abstract sealed class LockException extends RuntimeException {
     private static final long serialVersionUID = 1;
 
     Nested(String subject) {
-      super(subject, "this thread holds the lock, and would wait for itself; use reentrant() to "
-          + "join its lease, or detach() a lease that you pass to another thread", null);
+      super(subject, "this thread holds the lock, and would wait for itself; reentrant() joins "
+          + "a lease only inside Lease.run; detach() a lease that you pass to another thread",
+          null);
     }
   }
 

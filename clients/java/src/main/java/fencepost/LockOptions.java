@@ -69,8 +69,8 @@ public final class LockOptions {
   }
 
   /**
-   * Joins the calling thread's lease, if that is still trusted, and is exclusive or has the same
-   * mode. That lease keeps its options, and the last one to leave releases it.
+   * Inside {@link Lease#run}, joins that lease if it is still trusted, and is exclusive or has the
+   * same mode. That lease keeps its options, and the last one to leave releases it.
    */
   public LockOptions reentrant() {
     return with(copy -> copy.isReentrant = true);

@@ -37,6 +37,7 @@ public final class Locks implements AutoCloseable {
   private static final System.Logger LOGGER = System.getLogger("fencepost");
 
   final Threads threads = new Threads();
+  final SlowReleases slowReleases = new SlowReleases();
   final Client client;
   final Sender sender;
   final Listener listener;
@@ -170,18 +171,17 @@ public final class Locks implements AutoCloseable {
     if (keys.size() > 1 && !options.isExclusive()) {
       throw new IllegalArgumentException("several locks can't be shared or have a limit");
     }
-    var own = findOwnCalls(keys);
-    for (var held : own) {
-      var lease = options.isReentrant() && covers(held, keys, options) ? held.join(keys) : null;
+    for (var held : options.isReentrant() ? findOwnCalls(keys, true) : List.<Call>of()) {
+      var lease = covers(held, keys, options) ? held.join(keys) : null;
       if (lease != null) {
-        return own(lease);
+        return own(lease, false);
       }
     }
     var call = new Call(this, names, keys, options, value);
     call.report(Stage.WAIT, null);
     Lease lease;
     try {
-      if (wouldWaitForItself(own, options)) {
+      if (wouldWaitForItself(findOwnCalls(keys, false), options)) {
         throw new LockException.Nested(call.subject);
       }
       lease = call.acquire();
@@ -190,7 +190,7 @@ public final class Locks implements AutoCloseable {
       throw failure;
     }
     call.report(Stage.ACQUIRE, null);
-    return own(lease);
+    return own(lease, false);
   }
 
   private List<Rawable> keysOf(List<String> names) {
@@ -208,10 +208,12 @@ public final class Locks implements AutoCloseable {
   }
 
   /** Returns the calls of this thread's trusted leases that hold one of these locks. */
-  private List<Call> findOwnCalls(List<Rawable> keys) {
+  private List<Call> findOwnCalls(List<Rawable> keys, boolean mustBeRunning) {
     List<Lease> leases;
     synchronized (mutex) {
-      leases = List.copyOf(leasesByThread.getOrDefault(Thread.currentThread(), List.of()));
+      leases = leasesByThread.getOrDefault(Thread.currentThread(), List.of()).stream()
+          .filter(lease -> lease.isRunning || !mustBeRunning)
+          .toList();
     }
     return leases.stream()
         .filter(lease -> !Collections.disjoint(lease.call.keys, keys) && !lease.isLost())
@@ -233,8 +235,12 @@ public final class Locks implements AutoCloseable {
         held.isExclusive() || wanted.isExclusive() || held.isShared() != wanted.isShared());
   }
 
-  private Lease own(Lease lease) {
+  /** Makes the current thread the only one that works under the lease. */
+  Lease own(Lease lease, boolean isRunning) {
     synchronized (mutex) {
+      disown(lease);
+      lease.thread = Thread.currentThread();
+      lease.isRunning = isRunning;
       leasesByThread.computeIfAbsent(lease.thread, _ -> new ArrayList<>()).add(lease);
     }
     return lease;
@@ -246,6 +252,7 @@ public final class Locks implements AutoCloseable {
         leases.remove(lease);
         return leases.isEmpty() ? null : leases;
       });
+      lease.thread = null;
     }
   }
 

@@ -16,6 +16,7 @@ import static org.junit.jupiter.api.Assertions.assertTrue;
 import java.util.List;
 import java.util.Set;
 import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.FutureTask;
 import java.util.stream.Stream;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.params.ParameterizedTest;
@@ -155,6 +156,31 @@ class ClientTest {
       locks.close();
       assertEquals(Set.of(), server.admin.keys("*"));
       assertEquals(List.of(), server.call("KWAITERS", name));
+    }
+  }
+
+  @Test
+  void interruptedBlockLeavesItsReleaseToTheBackground() throws Exception {
+    var config = DefaultJedisClientConfig.builder().timeoutMillis(0);
+    try (var server = new Server(1);
+        var client = server.connect(config, 8);
+        var locks = new Locks(client)) {
+      var lease = locks.acquire(name, ONCE);
+      server.signal("STOP");
+      final long beganAtMs = Machine.nowMs();
+      FutureTask<Long> next;
+      try {
+        assertThrows(InterruptedException.class, () -> {
+          try (lease) {
+            throw new InterruptedException();
+          }
+        });
+        next = start(() -> locks.acquire(name).run(Lease::token));
+      } finally {
+        server.signal("CONT");
+      }
+      assertTrue(Machine.nowMs() - beganAtMs < Call.RELEASE_MS / 2);
+      assertTrue(next.get() > lease.token());
     }
   }
 

@@ -11,6 +11,7 @@ import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import java.time.Duration;
 import java.util.List;
+import java.util.concurrent.CountDownLatch;
 import org.junit.jupiter.api.Test;
 
 class NestingTest {
@@ -45,9 +46,8 @@ class NestingTest {
   @Test
   void lastReentrantHolderReleases() throws Exception {
     var outer = locks.acquireAll(List.of(name + "2", name), ONCE);
-    var inner = locks.acquire(name, ONCE.shared().reentrant());
+    var inner = outer.run(_ -> locks.acquire(name, ONCE.shared().reentrant()));
     assertEquals(List.of(outer.tokens().get(1)), inner.tokens());
-    outer.close();
     outer.close();
     assertTrue(outer.isLost());
     assertFalse(inner.isLost());
@@ -58,10 +58,23 @@ class NestingTest {
 
   @Test
   void otherThreadNeverJoins() throws Exception {
-    try (var _ = locks.acquire(name, ONCE)) {
-      start(() -> assertThrows(LockException.Taken.class,
-          () -> locks.acquire(name, ONCE.reentrant()))).get();
-    }
+    locks.acquire(name, ONCE).run(_ -> start(() -> assertThrows(LockException.Taken.class,
+        () -> locks.acquire(name, ONCE.reentrant()))).get());
+  }
+
+  @Test
+  void leaseThatMayHaveBeenPassedOnIsJoinedOnlyByItsJob() throws Exception {
+    var lease = locks.acquire(name, ONCE.reentrant());
+    assertThrows(LockException.Nested.class, () -> locks.acquire(name, ONCE.reentrant()));
+    var began = new CountDownLatch(1);
+    var job = start(() -> lease.run(_ -> {
+      began.countDown();
+      SHARED.awaitWaiters(name, 1);
+      return locks.acquire(name, ONCE.reentrant()).run(Lease::token);
+    }));
+    began.await();
+    assertTrue(locks.acquire(name, PATIENT.reentrant()).run(Lease::token) > lease.token());
+    assertEquals(lease.token(), job.get());
   }
 
   @Test
