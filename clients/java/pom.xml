@@ -49,6 +49,7 @@
           <testSourceDirectories>
             <directory>src/test/java</directory>
             <directory>../../compat/clients/java</directory>
+            <directory>../../test/bench/java</directory>
           </testSourceDirectories>
         </configuration>
         <dependencies>

@@ -4,8 +4,7 @@ import { assertNever } from '../../src/base/errors.ts';
 import type * as Library from '../../src/index.ts';
 import { Connection } from '../harness/connection.ts';
 import { elapse } from '../harness/elapse.ts';
-import { repositoryFolder } from '../harness/product.ts';
-import { getPeakResidentMib, keyCount } from './target.ts';
+import { keyCount } from './target.ts';
 import type { Sample } from './target-results.ts';
 
 /*
@@ -17,6 +16,8 @@ import type { Sample } from './target-results.ts';
 export interface ApplicationOptions {
   /** `sockets` sends `KLOCK … WAIT` and `KUNLOCK` on one connection for each caller. */
   readonly library: 'FencepostClient' | 'node-redlock' | 'sockets';
+  /** The checkout whose build and packages the application loads. */
+  readonly build: string;
   readonly ports: readonly number[];
   readonly ttlMs: number;
   /** The authority's certificate, if the ports use TLS. */
@@ -44,9 +45,11 @@ const waitMs = 60_000;
 /** node-redlock's default. */
 const retryDelayMs = 200;
 
-const require = createRequire(`${repositoryFolder()}/`);
 const options: ApplicationOptions = JSON.parse(process.argv[2] ?? '');
+const require = createRequire(`${options.build}/`);
 const using = openLibrary();
+/** Measured while all locks of the load `hold` are held. */
+let liveMib: number | undefined;
 const doNothing = async (): Promise<void> => {};
 
 process.on('message', (load: ApplicationLoad) => {
@@ -67,7 +70,7 @@ async function measure(load: ApplicationLoad): Promise<Sample> {
     perSecond: (count * 1_000) / elapsedMs,
     cpuMicros: (user + system) / count,
     elapsedMs,
-    residentMib: await getPeakResidentMib(process),
+    ...(liveMib !== undefined && { liveMib }),
   };
 }
 
@@ -100,6 +103,7 @@ async function run(load: ApplicationLoad): Promise<number> {
 
 /** A lock that still exists one time to live after the last grant must have been extended. */
 async function hold(lockCount: number): Promise<void> {
+  const baseMib = measureLiveMib();
   let heldCount = 0;
   let release = (): void => {};
   const released = new Promise<void>((resolve) => {
@@ -112,9 +116,17 @@ async function hold(lockCount: number): Promise<void> {
       await elapse(options.ttlMs * 1.05);
       const keptCount = await keyCount({ host, port: options.ports[0] ?? 0 });
       if (keptCount !== lockCount) throw new Error(`${keptCount} of ${lockCount} locks exist`);
+      liveMib = measureLiveMib() - baseMib;
       release();
     }),
   );
+}
+
+function measureLiveMib(): number {
+  if (globalThis.gc === undefined) throw new Error('the application needs --expose-gc');
+  globalThis.gc();
+  const { heapUsed, external } = process.memoryUsage();
+  return (heapUsed + external) / 2 ** 20;
 }
 
 async function runCallers(count: number, call: (caller: number) => Promise<void>): Promise<void> {

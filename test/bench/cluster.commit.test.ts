@@ -52,6 +52,20 @@ describe('Redlock without a library', () => {
     expect(selected).toEqual([['1'], ['2'], ['3']]);
   });
 
+  test('lets its clients share connections, and releases their locks on every server', async () => {
+    const balances = [0, 0, 0];
+    const counting = (at: number) => (request: string) => {
+      balances[at] = (balances[at] ?? 0) + (request.includes('SET') ? 1 : -1);
+      return grants(request);
+    };
+    const ports = await Promise.all(balances.map((_, at) => serve(counting(at))));
+    let connectionCount = 0;
+    for (const server of servers) server.on('connection', () => (connectionCount += 1));
+    const { pairCount } = await runQuorum({ ports, ...job, clients: 20, connections: 2 });
+    expect(pairCount).toBeGreaterThanOrEqual(10);
+    expect([connectionCount, ...balances]).toEqual([6, 0, 0, 0]);
+  });
+
   test('fails if a majority refuses', async () => {
     const ports = [await serve(refuses), await serve(grants), await serve(refuses)];
     await expect(runQuorum({ ports, ...job })).rejects.toThrow('a majority replied $-1');

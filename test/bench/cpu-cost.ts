@@ -1,6 +1,5 @@
 import { mkdir } from 'node:fs/promises';
 import { join } from 'node:path';
-import { TestAuthority } from '../harness/certificates.ts';
 import { findFreePort } from '../harness/free-port.ts';
 import { NodeGroup } from '../harness/node-group.ts';
 import { Prng } from '../harness/prng.ts';
@@ -10,7 +9,7 @@ import { cpuMsOfAll } from './contender.ts';
 import { measureInRotation } from './in-turns.ts';
 import type { LoadClient } from './load-client.ts';
 import type { Dialect } from './requests.ts';
-import { loadScripts, startTarget } from './target.ts';
+import { loadScripts, startTarget, startTlsTarget } from './target.ts';
 
 /** The CPU time that each of two builds needs to acquire and release a lock. */
 export interface CostResult {
@@ -43,7 +42,6 @@ export interface CostOptions {
   readonly folder: string;
 }
 
-/** Older builds may not support the others. */
 const comparedDialects: readonly Dialect[] = ['set', 'custom', 'klock'];
 
 const forwardedDialects: readonly Dialect[] = ['set', 'klock'];
@@ -80,7 +78,6 @@ export async function measureCpuCost(
   client: LoadClient,
   progress: (line: string) => void,
 ): Promise<readonly CostResult[]> {
-  const authority = usesTls ? new TestAuthority() : undefined;
   const measured = (isForwarded ? forwardedDialects : comparedDialects).map((dialect) => ({
     dialect,
     pairs: [] as [PairCost, PairCost][],
@@ -90,10 +87,9 @@ export async function measureCpuCost(
     const servers = await Promise.all(
       builds.map((build, at) => {
         const dataFolder = join(folder, `${round}-${at}`);
-        // The clock is off by default in 0.10.0, and both builds must do the same work.
-        const args = ['--tokens-above', at === 0 && hasClockTokens ? '0' : 'now'];
+        const args = at === 0 && hasClockTokens ? ['--tokens-above', '0'] : [];
         if (isForwarded) return startCluster(build, dataFolder, args);
-        return startSingle(build, dataFolder, args, at === 1 ? authority : undefined);
+        return startSingle(build, dataFolder, args, at === 1 && usesTls);
       }),
     );
     try {
@@ -109,7 +105,6 @@ export async function measureCpuCost(
       await Promise.all(servers.map((each) => each.stop()));
     }
   }
-  authority?.remove();
   return measured.map(({ dialect, pairs }) => {
     const ratios = pairs.map(([oldCost, newCost]) => newCost.micros / oldCost.micros);
     const mediansOf = (name: keyof PairCost): readonly [number, number] => [
@@ -126,19 +121,18 @@ export async function measureCpuCost(
   });
 }
 
-/** @param authority if set, the clients use TLS */
 async function startSingle(
   build: string,
   folder: string,
-  settings: readonly string[],
-  authority: TestAuthority | undefined,
+  args: readonly string[],
+  usesTls: boolean,
 ): Promise<Servers> {
-  const tls = authority && (await tlsTarget(authority));
-  const args = [...settings, ...(tls?.args ?? [])];
-  const server = await startTarget({ kind: 'fencepost', folder, build, args });
+  const options = { kind: 'fencepost', folder, build, args } as const;
+  const tls = usesTls ? await startTlsTarget(options) : undefined;
+  const server = tls?.server ?? (await startTarget(options));
   await loadScripts(server);
-  const stop = async (): Promise<void> => void (await server.end('SIGTERM'));
-  return { members: [server], ports: [tls?.port ?? server.port], usesTls: tls !== undefined, stop };
+  const stop = tls?.close ?? (async () => void (await server.end('SIGKILL')));
+  return { members: [server], ports: [tls?.tlsPort ?? server.port], usesTls, stop };
 }
 
 /** Starts three nodes, of which the first one leads. */
@@ -163,15 +157,6 @@ async function startCluster(
     metricsPort,
     stop: async () => void (await Promise.all(group.running.map((id) => group.end(id, 'SIGKILL')))),
   };
-}
-
-async function tlsTarget(
-  authority: TestAuthority,
-): Promise<{ readonly port: number; readonly args: readonly string[] }> {
-  const port = await findFreePort();
-  const { cert, key } = authority.issue('server');
-  const files = ['--tls-cert-file', cert, '--tls-key-file', key];
-  return { port, args: ['--tls-port', String(port), '--tls-auth-clients', 'no', ...files] };
 }
 
 /** Returns the bootstrapped 95 % confidence interval of the median. The seed is fixed. */

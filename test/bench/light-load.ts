@@ -8,10 +8,10 @@ import { measureCpu } from './idle.ts';
 import type { BenchOptions } from './options.ts';
 import { type PairClient, PairNames } from './pair-load.ts';
 import { pairOf } from './pairs.ts';
-import { QuorumClient } from './quorum-load.ts';
+import { Quorum } from './quorum-load.ts';
 import { loadScripts, startTarget } from './target.ts';
-import { openZooKeeperLock } from './zookeeper-load.ts';
-import { findMode, startZooKeeperGroup } from './zookeeper-target.ts';
+import { ZooKeeperClient } from './zookeeper-load.ts';
+import { findLeaderPort, startZooKeeperGroup, usualHeapMib } from './zookeeper-target.ts';
 
 /* `--light` measures the time of one acquisition on three nodes that have little else to do. */
 
@@ -152,11 +152,11 @@ async function startFencepost(name: string, folder: string, build?: string): Pro
 }
 
 async function startZooKeeper(folder: string): Promise<Entrant> {
-  const group = await startZooKeeperGroup({ folder, nodeCount: 3, heapMibMax: 1_000 });
-  const findRoutes = async (): Promise<readonly Route[]> => {
-    const modes = await Promise.all(portsOf(group).map(findMode));
-    return routesOf(group, portsOf(group)[modes.indexOf('leader')] ?? 0, openZooKeeperLock);
-  };
+  const group = await startZooKeeperGroup({ folder, nodeCount: 3, heapMibMax: usualHeapMib });
+  const findRoutes = async (): Promise<readonly Route[]> =>
+    routesOf(group, await findLeaderPort(group), async (port, client) =>
+      (await ZooKeeperClient.open(port)).clientOf(new PairNames(client)),
+    );
   return { ...group, name: 'ZooKeeper', warmupFactor: 1, findRoutes };
 }
 
@@ -187,6 +187,6 @@ function routesOf(
   ];
 }
 
-function openLock(ports: readonly number[], client: number): Promise<PairClient> {
-  return QuorumClient.open(ports, new PairNames(client), pairOf('set').steps);
+async function openLock(ports: readonly number[], client: number): Promise<PairClient> {
+  return (await Quorum.open(ports)).clientOf(new PairNames(client), pairOf('set').steps);
 }

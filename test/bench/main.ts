@@ -5,6 +5,7 @@ import { join } from 'node:path';
 import { messageOf } from '../../src/base/errors.ts';
 import { repositoryFolder } from '../harness/product.ts';
 import { runProgram } from '../harness/program.ts';
+import { buildRelease, lastRelease } from '../harness/release-build.ts';
 import { findRedisVersion } from '../harness/requirements.ts';
 import { table } from '../harness/text-table.ts';
 import { hasAllRows, measureClient } from './client.ts';
@@ -14,12 +15,14 @@ import type { Row } from './contender.ts';
 import { measureCpuCost } from './cpu-cost.ts';
 import { measureDistance } from './distance.ts';
 import { measureDoctorMemory } from './doctor-memory.ts';
+import { javaLines, measureJava } from './java.ts';
 import { measureLateHolders } from './late-holders.ts';
 import { lightLoadLines, measureLightLoad } from './light-load.ts';
 import { LoadClient } from './load-client.ts';
-import { type BenchOptions, parseOptions, usage } from './options.ts';
+import { type BenchOptions, parseOptions, releaseName, usage } from './options.ts';
 import {
   busyLockLines,
+  changeLines,
   clientLines,
   type Machine,
   type Saved,
@@ -27,9 +30,9 @@ import {
   zooKeeperLines,
 } from './pages.ts';
 import { measureQueue } from './queue.ts';
-import { measureReconnects } from './reconnects.ts';
 import { measureRecovery, type RecoveryResult } from './recovery.ts';
 import { costTable, ratiosOf, recoveryTable, throughputTable } from './report.ts';
+import { measureSettings } from './settings.ts';
 import { findValkeyVersion, measureTargets } from './targets.ts';
 import { measureThroughput } from './throughput.ts';
 import { measureWaits } from './waits.ts';
@@ -49,7 +52,8 @@ const progress = (line: string): void => {
   process.stderr.write(`${line}\n`);
 };
 
-async function run(options: BenchOptions): Promise<boolean> {
+async function run(given: BenchOptions): Promise<boolean> {
+  const options = await withRelease(given);
   if (options.reportFiles !== undefined) {
     await writePages(options.reportFiles);
     return true;
@@ -58,10 +62,8 @@ async function run(options: BenchOptions): Promise<boolean> {
     print(`\n${table(await measureDistance(options))}\n`);
     return true;
   }
-  if (options.parts === 'waits' || options.parts === 'queue' || options.parts === 'reconnects') {
-    const parts = { waits: measureWaits, queue: measureQueue, reconnects: measureReconnects };
-    const measure = parts[options.parts];
-    print(`\n${table(await measure(options, progress))}\n`);
+  if (options.parts === 'queue') {
+    print(`\n${table(await measureQueue(options, progress))}\n`);
     return true;
   }
   if (options.parts === 'doctor') return await runDoctorPart(options);
@@ -70,25 +72,20 @@ async function run(options: BenchOptions): Promise<boolean> {
   if (redisVersion === undefined) progress('redis-server is not installed, so it is not measured');
   const folder = await mkdtemp(join(tmpdir(), 'fencepost-bench-'));
   const client = new LoadClient();
-  const hasRedis = redisVersion !== undefined;
+  let saved: Saved = { machine, options };
   const save = async (results: object): Promise<void> => {
+    saved = { ...saved, ...results };
     if (options.jsonFile === undefined) return;
-    const json = JSON.stringify({ machine, options, ...results }, null, 2);
-    await writeFile(options.jsonFile, `${json}\n`);
+    await writeFile(options.jsonFile, `${JSON.stringify(saved, null, 2)}\n`);
   };
   try {
     if (options.parts === 'docs') return await runDocsPart(options, machine, folder);
-    if (options.parts === 'zookeeper') return await runZooKeeperPart(options, folder, save);
-    if (options.parts === 'light') return await runLightPart(options, folder, save);
-    if (options.parts === 'client') return await runClientPart(options, folder, save);
-    if (options.parts === 'targets') {
-      const context = { folder, hasRedis, print };
-      return await measureTargets(options, { ...context, save: (targets) => save({ targets }) });
-    }
-    if (options.parts === 'failover') {
-      const failover = await runFailoverPart(options, { folder, print, progress });
-      await save({ failover });
-      return true;
+    const runPart = docsParts[options.parts];
+    if (runPart !== undefined) {
+      const isComplete = await runPart(options, folder, save);
+      const changes = changeLines(saved);
+      if (changes.length > 1) print(`\n${table(changes)}\n`);
+      return isComplete;
     }
     if (options.compared !== undefined) {
       const costOptions = { ...options, builds: options.compared, folder };
@@ -112,7 +109,42 @@ async function run(options: BenchOptions): Promise<boolean> {
   }
 }
 
+async function withRelease(options: BenchOptions): Promise<BenchOptions> {
+  if (options.compared?.[0] !== releaseName) return options;
+  return { ...options, compared: [await buildRelease(lastRelease), options.compared[1]] };
+}
+
 type Save = (results: Partial<Saved>) => Promise<void>;
+/** Returns false if its results are incomplete. */
+type Part = (options: BenchOptions, folder: string, save: Save) => Promise<boolean>;
+
+/** The parts whose results `--report` writes into the documentation. */
+const docsParts: Readonly<Partial<Record<BenchOptions['parts'], Part>>> = {
+  client: runClientPart,
+  targets: (options, folder, save) => {
+    const context = { folder, hasRedis: findRedisVersion() !== undefined, print };
+    return measureTargets(options, { ...context, save: (targets) => save({ targets }) });
+  },
+  zookeeper: runZooKeeperPart,
+  java: runJavaPart,
+  light: runLightPart,
+  failover: async (options, folder, save) => {
+    await save({ failover: await runFailoverPart(options, { folder, print, progress }) });
+    return true;
+  },
+  waits: async (options, _, save) => {
+    const waits = await measureWaits(options, progress);
+    await save({ waits });
+    print(`\n${table(waits)}\n`);
+    return true;
+  },
+  settings: async (options, folder, save) => {
+    const settings = await measureSettings(options, { folder, progress });
+    await save({ settings });
+    print(`\n${table(settings)}\n`);
+    return true;
+  },
+};
 
 /** Saves after every step, and continues after a failure, so that `--report` can complete a run. */
 async function runDocsPart(
@@ -124,26 +156,17 @@ async function runDocsPart(
   if (machine.etcd === null) throw new Error('--docs needs etcd');
   const problem = findZooKeeperProblem();
   if (problem !== undefined) throw new Error(`--docs needs ZooKeeper and Java: ${problem}`);
-  const context = { folder, hasRedis: true, print, progress };
   const file = options.jsonFile ?? join(folder, 'results.json');
   let saved: Saved = { machine, options };
   const save: Save = async (results) => {
     saved = { ...saved, ...results };
     await writeFile(file, JSON.stringify(saved));
   };
-  const parts = {
-    client: () => runClientPart(options, folder, save),
-    targets: () => measureTargets(options, { ...context, save: (targets) => save({ targets }) }),
-    zookeeper: () => runZooKeeperPart(options, folder, save),
-    light: () => runLightPart(options, folder, save),
-    failover: async () => {
-      await save({ failover: await runFailoverPart(options, context) });
-      return true;
-    },
-  };
   const failed: string[] = [];
-  for (const [name, runPart] of Object.entries(parts)) {
-    const isComplete = await runPart().catch((failure) => progress(messageOf(failure)));
+  for (const [name, runPart] of Object.entries(docsParts)) {
+    const isComplete = await runPart(options, folder, save).catch((failure) =>
+      progress(messageOf(failure)),
+    );
     if (!isComplete) failed.push(`--${name}`);
   }
   await writePages([file]);
@@ -167,6 +190,14 @@ async function runZooKeeperPart(
   const zookeeper = await measureZooKeeper(options, { folder, progress });
   await save({ zookeeper });
   print(`\n${table(zooKeeperLines(zookeeper))}\n\n${table(busyLockLines(zookeeper))}\n`);
+  return true;
+}
+
+async function runJavaPart(options: BenchOptions, folder: string, save: Save): Promise<boolean> {
+  if (lacksZooKeeper('--java')) return false;
+  const java = await measureJava(options, { folder, progress });
+  await save({ java });
+  print(`\n${table(javaLines(java))}\n`);
   return true;
 }
 

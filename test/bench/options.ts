@@ -19,8 +19,8 @@ export interface BenchOptions {
   readonly heldTtlMs: number;
   /** The number of waits in each row of `--waits`. */
   readonly waitCounts: readonly number[];
-  /** The number of clients of `--reconnects`. */
-  readonly reconnectCount: number;
+  /** Multiplies the size of the rows of `--targets`. */
+  readonly scale: number;
   /** Where to write the results as JSON, if anywhere. */
   readonly jsonFile: string | undefined;
   /** If set, nothing is measured, and the results in these files go into the documentation. */
@@ -36,7 +36,8 @@ export interface BenchOptions {
     | 'distance'
     | 'waits'
     | 'queue'
-    | 'reconnects'
+    | 'settings'
+    | 'java'
     | 'doctor'
     | 'docs'
     | 'zookeeper'
@@ -59,25 +60,33 @@ export interface BenchOptions {
   readonly isForwarded: boolean;
 }
 
+/** The value of `--compare` that stands for a build of the last release. */
+export const releaseName = 'release';
+
 export const usage = `npm run bench -- [options]
 
-  --seconds N          length of each measurement (3)
+  --seconds N          length of each measurement (3; in the parts of --docs, 2)
   --connections A,B,…  connections with one request in flight each (1,50,200)
   --rounds N           number of rounds; results are medians (5)
   --warmup N           operations before each row of the parts of --docs (45000)
   --leases N           leases in the recovery measurement, 0 skips it (1000000)
   --json FILE          write all results to a file
-  --docs               measure --targets, --client, --zookeeper, --light and --failover, and
-                       rewrite their figures in docs and the README (--seconds 2 --kills 10)
+  --docs               measure --targets, --client, --zookeeper, --java, --light, --failover,
+                       --waits and --settings, and rewrite their figures in docs and the README
+                       (--kills 10 --idle 10)
   --report A,B,…       rewrite the chart and the tables in docs from these JSON files
   --targets            measure only the loads in which the server is the bottleneck;
                        with --compare OLD, also for that build
+  --scale N            multiply the callers, reconnects and renewals of --targets by N (1)
   --rows A,B,…         only these rows of --targets:
                        ${rowNames.join(',').replace(/.{60,}?,/g, `$&\n${' '.repeat(23)}`)}
   --zookeeper          compare only with ZooKeeper, and with etcd if it is installed
   --light              measure only single locks and idle CPU time on three nodes, with
                        ZooKeeper and Redlock; with --compare OLD, also for that build
-  --client             compare only FencepostClient with node-redlock and bare sockets
+  --client             compare only FencepostClient with node-redlock and bare sockets;
+                       with --compare OLD, also with that build's client and server
+  --java               compare only the Java package with Curator and Redisson
+  --settings           measure only what TLS and idle partitions cost
   --recovery           run only the recovery measurement
   --single             compare only single servers
   --cluster            measure only clusters of three: throughput, failover and idle cost
@@ -86,7 +95,6 @@ export const usage = `npm run bench -- [options]
   --waits              measure only the idle cost and a failover with up to 64,000 waits
   --queue              measure only what QUEUE and FINAL cost, beside their targets
                        (--seconds 5; Linux only)
-  --reconnects         measure only how soon a saturated server admits 3,000 clients
   --doctor             measure only workers that release late, with and without the guard,
                        and the memory for --leases expired keys; with --compare, for both builds
   --holds N            holds of each of these workers, 0 skips them (40)
@@ -96,7 +104,8 @@ export const usage = `npm run bench -- [options]
   --freezes N          leaders frozen in the failover measurement (as many as --kills)
   --idle N             seconds to measure an idle cluster, 0 skips it (20)
   --compare OLD,NEW    compare only the CPU time per pair of the builds in two checkouts;
-                       NEW defaults to this checkout (30 rounds)
+                       NEW defaults to this checkout, and the OLD '${releaseName}' builds the last
+                       release (30 rounds)
   --forwarded          with --compare: CPU time and log bytes of three nodes, with the
                        clients on the followers (8 rounds of 1.5 s)
   --tls                compare the CPU time per pair with and without TLS
@@ -125,7 +134,9 @@ const flags = {
   distance: { type: 'boolean', default: false },
   waits: { type: 'boolean', default: false },
   queue: { type: 'boolean', default: false },
-  reconnects: { type: 'boolean', default: false },
+  settings: { type: 'boolean', default: false },
+  java: { type: 'boolean', default: false },
+  scale: { type: 'string' },
   doctor: { type: 'boolean', default: false },
   holds: { type: 'string' },
   forwarded: { type: 'boolean', default: false },
@@ -152,11 +163,13 @@ export function parseOptions(args: readonly string[]): BenchOptions {
   if (values.zookeeper && (values.rows ?? compare) !== undefined) {
     throw new Error('--zookeeper excludes --rows, --compare, --tls and --clock-tokens');
   }
-  const fallback = fallbackOf(values);
-  const kills = numberOf('kills', values.kills, fallback.kills, 0);
   const parts = values.rows === undefined ? partsOf(values) : 'targets';
-  const hasMedians = parts === 'targets' || parts === 'light';
-  const rounds = hasMedians ? fallback.rounds : roundsOf(fallback, compare);
+  if (values.scale !== undefined && parts !== 'targets') {
+    throw new Error('--scale needs --targets or --rows');
+  }
+  const fallback = fallbackOf(values, parts);
+  const kills = numberOf('kills', values.kills, fallback.kills, 0);
+  const rounds = parts === 'light' ? fallback.rounds : roundsOf(fallback, compare);
   return {
     seconds: numberOf('seconds', values.seconds, fallback.seconds, 0.1),
     connections: (values.connections ?? fallback.connections)
@@ -169,7 +182,7 @@ export function parseOptions(args: readonly string[]): BenchOptions {
     heldLocks: fallback.heldLocks,
     heldTtlMs: fallback.heldTtlMs,
     waitCounts: fallback.waitCounts,
-    reconnectCount: fallback.reconnectCount,
+    scale: numberOf('scale', values.scale, 1, 0.001),
     jsonFile: values.json,
     reportFiles: values.report?.split(','),
     recoveryOnly: values.recovery,
@@ -186,13 +199,12 @@ export function parseOptions(args: readonly string[]): BenchOptions {
 }
 
 function fallbackOf(
-  values: Readonly<
-    Record<'quick' | 'forwarded' | 'docs' | 'zookeeper' | 'client' | 'waits', boolean>
-  >,
+  values: Readonly<Record<'quick' | 'forwarded', boolean>>,
+  parts: BenchOptions['parts'],
 ): typeof full {
   if (values.quick) return quick;
-  if (values.docs || values.zookeeper || values.client) return docs;
-  if (values.waits) return waits;
+  if (['docs', 'targets', 'zookeeper', 'client', 'java', 'settings'].includes(parts)) return docs;
+  if (parts === 'waits') return waits;
   return values.forwarded ? forwarded : full;
 }
 
@@ -208,7 +220,8 @@ function partsOf(
   if (values.distance) return 'distance';
   if (values.waits) return 'waits';
   if (values.queue) return 'queue';
-  if (values.reconnects) return 'reconnects';
+  if (values.settings) return 'settings';
+  if (values.java) return 'java';
   if (values.doctor) return 'doctor';
   if (values.single || values.recovery) return 'single';
   return values.cluster ? 'cluster' : 'both';
@@ -227,7 +240,7 @@ function roundsOf(fallback: typeof full, compare: string | undefined): number {
 
 function checkoutsOf(text: string): readonly [string, string] {
   const [oldBuild = '', newBuild = repositoryFolder()] = text.split(',');
-  return [resolve(oldBuild), resolve(newBuild)];
+  return [oldBuild === releaseName ? oldBuild : resolve(oldBuild), resolve(newBuild)];
 }
 
 const full = {
@@ -240,15 +253,14 @@ const full = {
   heldLocks: 20_000,
   heldTtlMs: 10_000,
   waitCounts: [0, 1_000, 10_000, 32_000, 64_000],
-  reconnectCount: 3_000,
   kills: 30,
   idleSeconds: 20,
 };
 const forwarded = { ...full, seconds: 1.5, rounds: 8 };
 /** Linux counts CPU time in steps of 10 ms, which is 0.2 % of five seconds. */
 const waits = { ...full, seconds: 5 };
-/** Keeps a run of `--docs` to about a quarter of an hour. */
-const docs = { ...full, seconds: 2, kills: 10 };
+/** Keeps a run of `--docs` to about half an hour. */
+const docs = { ...full, seconds: 2, kills: 10, idleSeconds: 10 };
 const quick = {
   seconds: 0.3,
   connections: '1,50',
@@ -259,7 +271,6 @@ const quick = {
   heldLocks: 100,
   heldTtlMs: 3_000,
   waitCounts: [0, 50],
-  reconnectCount: 20,
   kills: 1,
   idleSeconds: 1,
 };

@@ -3,20 +3,27 @@ import { join } from 'node:path';
 import { repositoryFolder } from '../harness/product.ts';
 import { median } from '../harness/statistics.ts';
 import { type Bar, drawChart } from './chart.ts';
-import { type ClientResults, type ClientRow, contendedJobs } from './client.ts';
+import { type ClientResults, contendedJobs } from './client.ts';
 import type { FailoverResult } from './failover.ts';
+import { type JavaResults, javaLines } from './java.ts';
 import { type LightRow, lightLoadLines } from './light-load.ts';
 import type { BenchOptions } from './options.ts';
+import { reconnectCount } from './reconnects.ts';
 import { failoverLines } from './report.ts';
-import { busyLock, type Use } from './target-pairs.ts';
+import { syncDelayMs } from './slow-disk.ts';
+import { busyLock, sharedConnections, type Use } from './target-pairs.ts';
 import {
   type EntrantName,
   type Figure,
   findMedian,
   findRatio,
+  format,
+  medianText,
+  missing,
   type RowName,
   ratiosByRound,
-  type Sample,
+  ratioText,
+  type Sides,
   type TargetResults,
 } from './target-results.ts';
 import { renewalsPerSecond } from './target-trials.ts';
@@ -36,25 +43,28 @@ export interface Machine {
 
 export interface Saved {
   readonly machine: Machine;
-  readonly options: Pick<BenchOptions, 'rounds' | 'seconds' | 'warmupCount'>;
+  readonly options: Pick<BenchOptions, 'rounds' | 'seconds' | 'warmupCount' | 'scale'>;
   readonly targets?: TargetResults;
   readonly failover?: readonly FailoverResult[];
   readonly zookeeper?: ZooKeeperResults;
   readonly light?: readonly LightRow[];
   readonly client?: ClientResults;
+  readonly java?: JavaResults;
+  readonly waits?: Lines;
+  readonly settings?: Lines;
 }
 
 type Lines = readonly (readonly string[])[];
 
-const missing = 'not measured';
+const slowDisk = `syncs ${syncDelayMs} ms slower`;
 
 /** Rewrites the chart and the figures. A row in a later file replaces that of an earlier one. */
 export async function writePages(files: readonly string[]): Promise<void> {
   const all: Saved[] = [];
   for (const file of files) {
     const saved: Saved = JSON.parse(await readFile(file, 'utf8'));
-    const { targets, client, zookeeper, light, failover } = saved;
-    if ((targets ?? client ?? zookeeper ?? light ?? failover) === undefined) {
+    if (saved.options.scale !== 1) throw new Error(`${file} was measured with --scale`);
+    if (Object.keys(blocksOf(saved)).length === 1) {
       throw new Error(`${file} has no results of a part of --docs`);
     }
     all.push(saved);
@@ -79,27 +89,31 @@ export const pages = [
 
 /** Keeps the machine and the options of the earlier run, which the later one only completes. */
 function combine(earlier: Saved, later: Saved): Saved {
-  const { targets, client, zookeeper, light, failover } = later;
+  const { machine, options } = earlier;
+  const { targets, client } = later;
   return {
     ...earlier,
+    ...later,
+    machine,
+    options,
     ...(targets && { targets: { rows: { ...earlier.targets?.rows, ...targets.rows } } }),
     ...(client && { client: { ...client, rows: { ...earlier.client?.rows, ...client.rows } } }),
-    ...(zookeeper && { zookeeper }),
-    ...(light && { light }),
-    ...(failover && { failover }),
   };
 }
 
 /** Returns the text of each block for which there are results. */
 export function blocksOf(saved: Saved): Readonly<Record<string, string>> {
-  const { targets, client, zookeeper, light, failover = [] } = saved;
+  const { targets, client, zookeeper, light, java, waits, settings, failover = [] } = saved;
   return {
     machine: machineBlock(saved),
     ...(client && { client: markdown(clientLines(client), 2) }),
     ...(targets && {
       pairs: targetBlock(targets, singlePairRows),
       clusterPairs: targetBlock(targets, clusterPairRows),
+      sharedPairs: targetBlock(targets, sharedPairRows),
+      slowPairs: targetBlock(targets, slowPairRows),
       targets: targetBlock(targets, otherRows),
+      reconnects: reconnectBlock(targets),
       nodes: nodeBlock(targets),
       sizing: sizingBlock(targets),
     }),
@@ -108,6 +122,9 @@ export function blocksOf(saved: Saved): Readonly<Record<string, string>> {
       busyLock: markdown(busyLockLines(zookeeper), 2),
     }),
     ...(light && { light: markdown(lightLoadLines(light), 2) }),
+    ...(java && { java: markdown(javaLines(java), 2) }),
+    ...(waits && { waits: markdown(waits, 0) }),
+    ...(settings && { settings: markdown(settings, 2) }),
     ...(targets && zookeeper && { speed: speedBlock(saved.machine, targets, zookeeper) }),
     ...(failover.length > 0 && {
       failover: markdown(failoverLines(failover)),
@@ -122,25 +139,40 @@ function speedBlock(
   { rows }: TargetResults,
   { comparisons }: ZooKeeperResults,
 ): string {
-  const servers = comparisons.find(
-    ({ nodeCount, use }) => nodeCount === 3 && use === 'leader',
-  )?.servers;
-  const samplesOf = (name: string) => servers?.find((each) => each.name === name)?.samples;
+  const beside = (name: string, wanted: Use): Sides => {
+    const { servers = [] } =
+      comparisons.find(({ nodeCount, use }) => nodeCount === 3 && use === wanted) ?? {};
+    const controls = servers.find((each) => each.name === name)?.samples;
+    return { samples: servers[0]?.samples, controls };
+  };
+  const row = (name: RowName): Sides => ({
+    samples: rows[name]?.Fencepost,
+    controls: rows[name]?.Redis,
+  });
+  const { callers, connections } = sharedConnections;
+  const [own, shared] = [
+    '50, one connection each',
+    `${format(callers)} on ${connections} connections`,
+  ];
   const compared = [
-    ['one Redis that syncs every write', rows.release?.Fencepost, rows.release?.Redis],
-    ['Redlock on three such servers', rows.leader?.Fencepost, rows.leader?.Redis],
-    ['three ZooKeeper nodes', servers?.[0]?.samples, samplesOf('ZooKeeper')],
-    ['three etcd nodes', servers?.[0]?.samples, samplesOf('etcd')],
+    [own, 'one Redis that syncs every write', row('release')],
+    [own, 'Redlock on three such servers', row('leader')],
+    [own, `Redlock, with all ${slowDisk}`, row('slow-leader')],
+    [own, 'three ZooKeeper nodes', beside('ZooKeeper', 'leader')],
+    [own, 'three etcd nodes', beside('etcd', 'leader')],
+    [shared, 'Redlock on three servers', row('shared')],
+    [shared, 'three ZooKeeper nodes', beside('ZooKeeper', 'shared')],
   ] as const;
-  const lines = compared.map(([label, ...both]) => [
+  const lines = compared.map(([load, label, sides]) => [
+    load,
     label,
-    ...both.map((samples) => medianText(samples, 'perSecond')),
+    ...[sides.samples, sides.controls].map((samples) => medianText(samples, 'perSecond')),
+    ratioText(sides, 'perSecond'),
   ]);
   const machine = `${cores} shared cores with Node.js ${Number.parseInt(node.slice(1), 10)}`;
-  return (
-    `Locks that 50 clients acquire and release per second, on ${machine}:\n\n` +
-    markdown([['compared with', 'Fencepost', 'the other'], ...lines])
-  );
+  const header = ['callers', 'compared with', 'Fencepost', 'the other', 'ratio (range)'];
+  const figures = markdown([header, ...lines], 2);
+  return `Locks acquired and released per second, on ${machine}:\n\n${figures}`;
 }
 
 /** Replaces the text between `<!-- generated: NAME -->` and `<!-- end -->`. */
@@ -170,14 +202,33 @@ const clusterPairRows: readonly ComparedRow[] = [
   ['list', '3 servers: node-redlock, list', 'perSecond'],
 ];
 
+const sharedPairRows: readonly ComparedRow[] = [
+  ['shared', '3 servers: shared connections', 'perSecond'],
+];
+
+const slowPairRows: readonly ComparedRow[] = [
+  ['slow-leader', 'slow disk: SET NX, leader', 'perSecond'],
+  ['slow-shared', 'slow disk: shared connections', 'perSecond'],
+];
+
+const reconnectRows: readonly ComparedRow[] = [
+  ['reconnects', `${format(reconnectCount)} reconnects`, 'elapsedMs'],
+  ['reconnects-tls', `${format(reconnectCount)} reconnects with TLS`, 'elapsedMs'],
+];
+
 const otherRows: readonly ComparedRow[] = [
   ['pipelined', 'SET NX PX, pipelined', 'perSecond'],
   ['ordinary-renewals', `${format(renewalsPerSecond.ordinary)} renewals/s, p99 latency`, 'p99Ms'],
   ['renewals', `${format(renewalsPerSecond.peak)} renewals/s, p99 latency`, 'p99Ms'],
 ];
 
+const allRows = [
+  ...[...singlePairRows, ...clusterPairRows, ...sharedPairRows, ...slowPairRows],
+  ...[...otherRows, ...reconnectRows],
+];
+
 function barsOf({ rows }: TargetResults): readonly Bar[] {
-  return [...singlePairRows, ...clusterPairRows, ...otherRows].flatMap(([name, label, figure]) => {
+  return allRows.flatMap(([name, label, figure]) => {
     const ratio = findRatio(rows[name] ?? {}, 'Fencepost', figure);
     return ratio === undefined ? [] : [{ label, ratio, isHigherBetter: figure === 'perSecond' }];
   });
@@ -224,12 +275,22 @@ function targetBlock(results: TargetResults, rows: readonly ComparedRow[]): stri
     return [
       label,
       ...names.map((each) => medianText(row[each], figure, figure === 'p99Ms' ? ' ms' : '/s')),
-      ratioText({ samples: row.Fencepost ?? [], controls: row.Redis ?? [] }, figure),
+      ratioText({ samples: row.Fencepost, controls: row.Redis }, figure),
       ...names.map((each) => medianText(row[each], 'cpuMicros')),
     ];
   });
   const cpu = names.map((name) => `CPU µs, ${name}`);
   return markdown([['load', ...names, 'ratio to Redis', ...cpu], ...lines]);
+}
+
+/** Leaves out the CPU time, most of which is that of the load that saturates the server. */
+function reconnectBlock({ rows }: TargetResults): string {
+  const lines = reconnectRows.map(([name, label, figure]) => {
+    const { Fencepost: samples, Redis: controls } = rows[name] ?? {};
+    const times = [samples, controls].map((each) => medianText(each, figure, ' ms'));
+    return [label, ...times, ratioText({ samples, controls }, figure)];
+  });
+  return markdown([['load', 'Fencepost', 'Redis', 'ratio to Redis'], ...lines]);
 }
 
 function nodeBlock({ rows }: TargetResults): string {
@@ -283,6 +344,7 @@ function comparisonLines(comparisons: readonly Comparison[], figures: readonly F
   const places: Record<Use, string> = {
     leader: 'the leader',
     all: 'all nodes',
+    shared: 'the leader, shared connections',
     busy: 'the leader',
   };
   return comparisons.flatMap(({ nodeCount, use, servers }) =>
@@ -290,26 +352,29 @@ function comparisonLines(comparisons: readonly Comparison[], figures: readonly F
       `${nodeCount} × ${name}`,
       nodeCount === 1 ? 'the node' : places[use],
       ...figures.map((figure) => medianText(samples, figure)),
-      at === 0
-        ? ''
-        : ratioText({ samples: servers[0]?.samples ?? [], controls: samples }, 'perSecond'),
+      at === 0 ? '' : ratioText({ samples: servers[0]?.samples, controls: samples }, 'perSecond'),
     ]),
   );
 }
 
-export function clientLines({ heldLocks, rows }: ClientResults): Lines {
+function clientRowsOf({ heldLocks, rows }: ClientResults) {
   const { callers, locks, ms } = contendedJobs;
   const jobs = `${format(callers)} jobs of ${ms} ms on ${locks} locks, over TLS`;
   const handovers = `handovers of one lock among ${busyLock.callers} callers`;
   const redlock = 'node-redlock';
-  const shown = [
+  const cluster = 'free locks on three servers';
+  return [
     [rows.free, "the application's CPU time for a free lock", redlock, 'cpuMicros', ' µs'],
     [rows.jobs, `time for ${jobs}`, redlock, 'elapsedMs', ' ms'],
-    [rows.held, `peak memory with ${format(heldLocks)} held locks`, redlock, 'residentMib', ' MiB'],
+    [rows.held, `live heap for ${format(heldLocks)} held locks`, redlock, 'liveMib', ' MiB'],
     [rows.handovers, handovers, '`KLOCK … WAIT` on bare sockets', 'perSecond', '/s'],
-    [rows.cluster, 'free locks on three servers', `${redlock} on Redis`, 'perSecond', '/s'],
+    [rows.cluster, cluster, `${redlock} on Redis`, 'perSecond', '/s'],
+    [rows['slow-cluster'], `${cluster}, ${slowDisk}`, `${redlock} on Redis`, 'perSecond', '/s'],
   ] as const;
-  const lines = shown.map(([row, label, alternative, figure, unit]) => [
+}
+
+export function clientLines(results: ClientResults): Lines {
+  const lines = clientRowsOf(results).map(([row, label, alternative, figure, unit]) => [
     label,
     alternative,
     medianText(row?.samples, figure, unit),
@@ -319,21 +384,27 @@ export function clientLines({ heldLocks, rows }: ClientResults): Lines {
   return [['figure', 'compared with', 'FencepostClient', 'the other', 'ratio'], ...lines];
 }
 
-function medianText(samples: readonly Sample[] | undefined, figure: Figure, unit = ''): string {
-  const value = findMedian(samples, figure);
-  return value === undefined ? missing : `${format(value)}${unit}`;
-}
+/** The share by which a figure may be worse than that of the build that `--compare` names. */
+const lossMax = 0.1;
 
-/** Returns the median and the range of the rounds' ratios. */
-function ratioText(row: ClientRow, figure: Figure): string {
-  const ratios = ratiosByRound(row, figure);
-  if (ratios.length === 0) return '';
-  const range = `${Math.min(...ratios).toFixed(2)} to ${Math.max(...ratios).toFixed(2)}`;
-  return `${median(ratios).toFixed(2)} (${range})`;
-}
-
-function format(value: number): string {
-  return value.toLocaleString('en-US', { maximumSignificantDigits: 3 });
+/** Compares each row with the build that `--compare` names, and marks the rows that lose. */
+export function changeLines({ targets, client }: Pick<Saved, 'targets' | 'client'>): Lines {
+  const serverRows = allRows.flatMap(([name, label, own]) => {
+    const { Fencepost: samples, before: controls } = targets?.rows[name] ?? {};
+    const figures: readonly Figure[] = own === 'elapsedMs' ? [own] : [own, 'cpuMicros'];
+    return figures.map((figure) => ({ label, figure, samples, controls }));
+  });
+  const clientRows = (client ? clientRowsOf(client) : []).map(([row, label, , figure]) => {
+    return { label, figure, samples: row?.samples, controls: row?.before };
+  });
+  const lines = [...serverRows, ...clientRows].flatMap(({ label, figure, ...sides }) => {
+    if (sides.controls === undefined) return [];
+    const ratio = median(ratiosByRound(sides, figure));
+    const loss = figure === 'perSecond' ? 1 - ratio : ratio - 1;
+    const medians = [sides.controls, sides.samples].map((each) => medianText(each, figure));
+    return [[label, figure, ...medians, ratioText(sides, figure), loss > lossMax ? 'LOSES' : '']];
+  });
+  return [['row', 'figure', 'before', 'now', 'now ÷ before', 'by more than a tenth'], ...lines];
 }
 
 function markdown([header = [], ...lines]: Lines, textColumns = 1): string {

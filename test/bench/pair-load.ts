@@ -1,3 +1,4 @@
+import type { Socket } from 'node:net';
 import { Histogram } from './histogram.ts';
 import { beginMeasuring, type LoadResult } from './load-result.ts';
 import type { HoldNames } from './pairs.ts';
@@ -13,6 +14,8 @@ export interface PairClient {
 /** Options shared by all loads that use several servers. */
 export interface PairJob {
   readonly clients: number;
+  /** How many connections the clients share, if the load can share them. By default, none. */
+  readonly connections?: number;
   readonly warmupMs: number;
   readonly measureMs: number;
 }
@@ -53,6 +56,28 @@ export async function runPairs(
     isStopping = true;
     for (const client of opened) await client.close();
   }
+}
+
+/** Returns a function that gives each client its connection, which the first user opens. */
+export function shareConnections<Connection>(
+  { clients, connections = clients }: PairJob,
+  open: (number: number) => Promise<Connection>,
+): (client: number) => Promise<Connection> {
+  const opened: Promise<Connection>[] = [];
+  return (client) => (opened[client % connections] ??= open(client % connections));
+}
+
+/** Returns a function that sends the requests of all callers that one read wakes in one write. */
+export function batchWrites(socket: Socket): (request: string) => void {
+  let batch = '';
+  const flush = (): void => {
+    socket.write(batch, 'latin1');
+    batch = '';
+  };
+  return (request) => {
+    if (batch === '') process.nextTick(flush);
+    batch += request;
+  };
 }
 
 async function elapse(ms: number): Promise<void> {

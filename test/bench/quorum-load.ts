@@ -1,7 +1,15 @@
+import { once } from 'node:events';
 import { connect, type Socket } from 'node:net';
 import { requestOf } from '../harness/request.ts';
 import type { LoadResult } from './load-result.ts';
-import { type PairClient, type PairJob, PairNames, runPairs } from './pair-load.ts';
+import {
+  batchWrites,
+  type PairClient,
+  type PairJob,
+  PairNames,
+  runPairs,
+  shareConnections,
+} from './pair-load.ts';
 import { type HoldNames, type PairName, pairOf, type Step } from './pairs.ts';
 
 export interface QuorumJob extends PairJob {
@@ -27,128 +35,135 @@ export async function runQuorum(job: QuorumJob): Promise<LoadResult> {
   const { ports, pair = 'set', usesOneAddress = false, firstClient = 0 } = job;
   const { steps } = pairOf(pair);
   const series = Date.now();
-  return await runPairs(job, async (at) => {
-    const number = firstClient + at;
-    const used = usesOneAddress ? ports.slice(number % ports.length).slice(0, 1) : ports;
-    const client = await QuorumClient.open(used, new PairNames(number, series), steps);
-    if (job.hasDatabases === true) await client.selectDatabases();
-    return client;
+  const quorumOf = shareConnections(job, async (at) => {
+    const used = usesOneAddress
+      ? ports.slice((firstClient + at) % ports.length).slice(0, 1)
+      : ports;
+    const quorum = await Quorum.open(used);
+    if (job.hasDatabases === true) await quorum.selectDatabases();
+    return quorum;
   });
+  return await runPairs(job, async (at) =>
+    (await quorumOf(at)).clientOf(new PairNames(firstClient + at, series), steps),
+  );
 }
 
-export class QuorumClient implements PairClient {
-  readonly #names: PairNames;
-  readonly #sockets: Socket[] = [];
-  readonly #majority: number;
-  readonly #steps: readonly Step[];
-  #held: HoldNames;
-  /** Sequence number of the command in flight. */
-  #command = 0;
-  /** Number of replies received from each server. */
-  readonly #answered: number[] = [];
-  #agreed = 0;
-  #refused = 0;
-  #expected = /^$/;
-  #resolve: () => void = () => {};
-  #reject: (failure: Error) => void = () => {};
+/** The votes of the servers on one command. */
+interface Ballot {
+  readonly expected: RegExp;
+  readonly resolve: () => void;
+  readonly reject: (failure: Error) => void;
+  agreed: number;
+  refused: number;
+}
 
-  private constructor(serverCount: number, names: PairNames, steps: readonly Step[]) {
-    this.#steps = steps;
-    this.#names = names;
+interface Link {
+  readonly socket: Socket;
+  readonly write: (request: string) => void;
+  /** The commands that the server has yet to answer, the oldest first. */
+  readonly ballots: Ballot[];
+}
+
+/** One connection to each server, which any number of callers can share. */
+export class Quorum {
+  readonly #links: Link[] = [];
+  readonly #majority: number;
+  #failure: Error | undefined;
+  /** Wakes `close`. */
+  #onReplies: () => void = () => {};
+
+  private constructor(serverCount: number) {
     this.#majority = Math.floor(serverCount / 2) + 1;
-    this.#held = names.next();
   }
 
-  static async open(
-    ports: readonly number[],
-    names: PairNames,
-    steps: readonly Step[],
-  ): Promise<QuorumClient> {
-    const client = new QuorumClient(ports.length, names, steps);
-    for (const port of ports) await client.#connect(port);
-    return client;
+  static async open(ports: readonly number[]): Promise<Quorum> {
+    const quorum = new Quorum(ports.length);
+    for (const port of ports) await quorum.#connect(port);
+    return quorum;
   }
 
   async selectDatabases(): Promise<void> {
     await this.#send((place) => requestOf(['SELECT', String(place + 1)]), /^\+OK$/);
   }
 
-  async acquire(): Promise<void> {
-    this.#held = this.#names.next();
-    for (const step of this.#steps.slice(0, 1)) await this.#ask(step);
+  clientOf(names: PairNames, steps: readonly Step[]): PairClient {
+    let held: HoldNames;
+    const run = async (own: readonly Step[]): Promise<void> => {
+      for (const { argsOf, expected } of own) {
+        const request = requestOf(argsOf(held));
+        await this.#send(() => request, expected);
+      }
+    };
+    const [acquisition, release] = [steps.slice(0, 1), steps.slice(1)];
+    return {
+      acquire: () => {
+        held = names.next();
+        return run(acquisition);
+      },
+      release: () => run(release),
+      close: () => this.#close(),
+    };
   }
 
-  async release(): Promise<void> {
-    for (const step of this.#steps.slice(1)) await this.#ask(step);
+  /** Waits for the slowest server, on which a lock would otherwise stay for the next round. */
+  async #close(): Promise<void> {
+    while (this.#failure === undefined && this.#links.some(({ ballots }) => ballots.length > 0)) {
+      await new Promise<void>((resolve) => {
+        this.#onReplies = resolve;
+      });
+    }
+    for (const { socket } of this.#links) socket.destroy();
   }
 
-  async close(): Promise<void> {
-    for (const socket of this.#sockets) socket.destroy();
-  }
-
-  #ask({ argsOf, expected }: Step): Promise<void> {
-    const request = requestOf(argsOf(this.#held));
-    return this.#send(() => request, expected);
-  }
-
-  async #send(requestFor: (place: number) => string, expected: RegExp): Promise<void> {
-    this.#command += 1;
-    this.#agreed = 0;
-    this.#refused = 0;
-    this.#expected = expected;
-    await new Promise<void>((resolve, reject) => {
-      this.#resolve = resolve;
-      this.#reject = reject;
-      for (const [place, socket] of this.#sockets.entries())
-        socket.write(requestFor(place), 'latin1');
+  #send(requestFor: (place: number) => string, expected: RegExp): Promise<void> {
+    return new Promise<void>((resolve, reject) => {
+      if (this.#failure !== undefined) throw this.#failure;
+      const ballot = { expected, resolve, reject, agreed: 0, refused: 0 };
+      for (const [place, { ballots, write }] of this.#links.entries()) {
+        ballots.push(ballot);
+        write(requestFor(place));
+      }
     });
   }
 
   async #connect(port: number): Promise<void> {
-    const place = this.#sockets.length;
+    const ballots: Ballot[] = [];
     let rest = '';
     // `onread` avoids the cost of a stream, which Redlock would pay three times per command.
-    const buffer = Buffer.allocUnsafe(4_096);
+    const buffer = Buffer.allocUnsafe(16_384);
     const callback = (length: number): boolean => {
       const lines = `${rest}${buffer.toString('latin1', 0, length)}`.split('\r\n');
       rest = lines.pop() ?? '';
-      for (const line of lines) this.#count(place, line);
+      for (const line of lines) {
+        if (line.startsWith('-')) this.#fail(new Error(`a server of the quorum replied ${line}`));
+        this.#count(ballots.shift(), line);
+      }
+      this.#onReplies();
       return true;
     };
-    const socket = connect({
-      host: '127.0.0.1',
-      port,
-      noDelay: true,
-      onread: { buffer, callback },
-    });
-    await new Promise<void>((resolve, reject) => {
-      socket.once('connect', resolve);
-      socket.once('error', reject);
-    });
-    socket.on('error', (error) => this.#reject(error));
-    this.#answered.push(0);
-    this.#sockets.push(socket);
+    const onread = { buffer, callback };
+    const socket = connect({ host: '127.0.0.1', port, noDelay: true, onread });
+    await once(socket, 'connect');
+    socket.on('error', (failure) => this.#fail(failure));
+    socket.on('close', () => this.#fail(new Error(`the connection to port ${port} has closed`)));
+    this.#links.push({ socket, write: batchWrites(socket), ballots });
   }
 
-  /**
-   * Counts a vote. Each server replies in order, so late replies to earlier commands can be
-   * recognized and ignored.
-   */
-  #count(place: number, line: string): void {
-    const number = (this.#answered[place] ?? 0) + 1;
-    this.#answered[place] = number;
-    if (line.startsWith('-')) {
-      this.#reject(new Error(`a server of the quorum replied ${line}`));
+  #count(ballot: Ballot | undefined, line: string): void {
+    if (ballot === undefined) return;
+    if (ballot.expected.test(line)) {
+      ballot.agreed += 1;
+      if (ballot.agreed === this.#majority) ballot.resolve();
       return;
     }
-    if (number !== this.#command) return;
-    if (!this.#expected.test(line)) {
-      this.#refused += 1;
-      // No other client uses these locks, so a refusal is an error.
-      if (this.#refused === this.#majority) this.#reject(new Error(`a majority replied ${line}`));
-      return;
-    }
-    this.#agreed += 1;
-    if (this.#agreed === this.#majority) this.#resolve();
+    ballot.refused += 1;
+    // No other client uses these locks, so a refusal is an error.
+    if (ballot.refused === this.#majority) ballot.reject(new Error(`a majority replied ${line}`));
+  }
+
+  #fail(failure: Error): void {
+    this.#failure ??= failure;
+    for (const { reject } of this.#links.flatMap(({ ballots }) => ballots)) reject(failure);
+    this.#onReplies();
   }
 }

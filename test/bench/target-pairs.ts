@@ -1,30 +1,30 @@
-import { spawnSync } from 'node:child_process';
 import { join } from 'node:path';
 import { eventually } from '../harness/eventually.ts';
 import { findFreePort } from '../harness/free-port.ts';
 import { NodeGroup } from '../harness/node-group.ts';
-import { commandIn } from '../harness/product.ts';
 import type { ServerProcess } from '../harness/server-process.ts';
 import { readMetric, startEtcdGroup, type TargetGroup } from './cluster-target.ts';
 import { LoadClient } from './load-client.ts';
 import { type PairName, pairOf } from './pairs.ts';
+import { checkSlowDisk } from './slow-disk.ts';
 import { getCpuMs, getResidentMib, loadScripts, startTarget, type Target } from './target.ts';
 import type { Sample } from './target-results.ts';
-import type { Trial, TrialSetting } from './target-trials.ts';
+import { scaled, type Trial, type TrialSetting } from './target-trials.ts';
 import { findMode, startZooKeeperGroup, type ZooKeeperOptions } from './zookeeper-target.ts';
 
 /**
  * `single` is one server. The others are three: a client of Fencepost uses any one node (`all`),
  * the leader, or all nodes: as a `list` of Redlock ports, or as one of client ports
- * with different `databases`. A client of Redis always uses a list.
+ * with different `databases`. A client of Redis always uses a list. `shared` is like `leader`, but
+ * has the `sharedConnections`.
  */
-export type Placement = 'single' | 'all' | 'leader' | 'list' | 'databases';
+export type Placement = 'single' | 'all' | 'leader' | 'shared' | 'list' | 'databases';
 
 /** The requests of a library, or locks over HTTP. */
 export type PairLoad = PairName | 'http';
 
-/** Free locks, with clients on the `leader` or on `all` nodes, or a `busy` lock on the leader. */
-export type Use = 'leader' | 'all' | 'busy';
+/** Free locks with one of these placements, or a `busy` lock on the leader. */
+export type Use = 'leader' | 'all' | 'shared' | 'busy';
 
 /** Running servers that are measured under several loads. */
 export interface UseTrial {
@@ -33,6 +33,8 @@ export interface UseTrial {
 }
 
 export const busyLock = { callers: 12, locks: 1 };
+export const sharedConnections = { callers: 1_000, connections: 4 };
+const ownConnections = { callers: 50 };
 
 interface Member<Server extends Target = ServerProcess> {
   readonly server: Server;
@@ -45,7 +47,6 @@ interface Member<Server extends Target = ServerProcess> {
  * Two load processes keep a single thread from limiting either side.
  */
 const loadProcessCount = 2;
-const clientsPerProcess = 25;
 const electionMsMax = 60_000;
 
 /** Acquires and releases locks. Redis runs `set` in place of the loads that it lacks. */
@@ -59,18 +60,21 @@ export async function pairTrial(
   const { members, nodes } = await startMembers(setting, pair, placement);
   const scripts = pair === 'http' ? [] : pairOf(pair).scripts;
   for (const { server } of members) await loadScripts(server, scripts);
+  if (setting.entrant.env) await checkSlowDisk(members.map(({ server }) => server));
+  const usual = placement === 'shared' ? sharedConnections : ownConnections;
+  const size = { ...usual, callers: scaled(usual.callers, setting) };
   const loads = Array.from({ length: loadProcessCount }, () => new LoadClient());
   return {
     measure: async (ms) => {
       const hasDatabases = placement === 'databases';
       if (nodes === undefined || hasDatabases || placement === 'single' || placement === 'list') {
-        return (await measure(members, loads, { ms, pair, hasDatabases })).sample;
+        return (await measure(members, loads, { ms, pair, size, hasDatabases })).sample;
       }
       // Partition 0 is the meta group, whose leader can be another node.
       const leaderAt = ((await nodes.leaders())[1] ?? 1) - 1;
       const ordered = [...members.slice(leaderAt), ...members.slice(0, leaderAt)];
       const used = placement === 'all' ? ordered : ordered.slice(0, 1);
-      const { sample, micros } = await measure(ordered, loads, { ms, pair, nodes: used });
+      const { sample, micros } = await measure(ordered, loads, { ms, pair, size, nodes: used });
       const [leaderMicros = 0, second = 0, third = 0] = micros;
       return { ...sample, leaderMicros, followerMicros: (second + third) / 2 };
     },
@@ -82,7 +86,7 @@ export async function pairTrial(
 }
 
 export async function klockTrial(folder: string, nodeCount: number): Promise<UseTrial> {
-  const setting = { entrant: { name: 'Fencepost', kind: 'fencepost' }, folder } as const;
+  const setting = { entrant: { name: 'Fencepost', kind: 'fencepost' }, folder, scale: 1 } as const;
   const started = await startMembers(setting, 'klock', nodeCount === 1 ? 'single' : 'all');
   const { nodes } = started;
   const members = started.members.map(({ server }) => server);
@@ -128,7 +132,13 @@ function useTrial(
       // Each of two processes would have a busy lock to itself for a moment, and count too much.
       const used = use === 'busy' ? loads.slice(0, 1) : loads;
       const nodes = use === 'all' ? members : [leader];
-      return (await measure(members, used, { ms, pair, nodes })).sample;
+      const size = {
+        leader: ownConnections,
+        all: ownConnections,
+        shared: sharedConnections,
+        busy: busyLock,
+      }[use];
+      return (await measure(members, used, { ms, pair, size, nodes })).sample;
     },
     close: async () => {
       for (const load of loads) load.close();
@@ -142,11 +152,11 @@ async function startMembers(
   pair: PairLoad,
   placement: Placement,
 ): Promise<{ readonly members: readonly Member[]; readonly nodes?: NodeGroup }> {
-  const { kind, build } = entrant;
+  const { kind, build, env = {} } = entrant;
   if (kind === 'fencepost' && placement !== 'single') {
-    const flag = findPortFlag(pair, placement, build);
+    const flag = findPortFlag(pair, placement);
     const flagsOf = (port: number) => (flag === undefined ? [] : [flag, `${port}`]);
-    const nodes = await NodeGroup.start({ partitionCount: 1, folder, build, flagsOf });
+    const nodes = await NodeGroup.start({ partitionCount: 1, folder, build, env, flagsOf });
     const portOf = (id: number) => (flag === undefined ? nodes.portOf(id) : nodes.sparePortOf(id));
     const members = nodes.ids.map((id) => ({ server: nodes.server(id), port: portOf(id) }));
     return { members, nodes };
@@ -162,18 +172,16 @@ async function startMembers(
 }
 
 /** Returns the flag that opens the load's port, unless the load uses the client port. */
-function findPortFlag(pair: PairLoad, placement: Placement, build?: string): string | undefined {
+function findPortFlag(pair: PairLoad, placement: Placement): string | undefined {
   if (pair === 'http') return '--http-port';
-  if (placement !== 'list') return undefined;
-  if (build === undefined) return '--redlock-port';
-  // `--compare` may name a build without that port, which recognises node-redlock by its scripts.
-  const help = spawnSync(process.execPath, [commandIn(build), 'serve', '--help']).stdout;
-  return help.includes('--redlock-port') ? '--redlock-port' : undefined;
+  return placement === 'list' ? '--redlock-port' : undefined;
 }
 
 interface MeasureOptions {
   readonly ms: number;
   readonly pair: PairLoad | 'zookeeper' | 'etcd' | 'busy-klock' | 'busy-zookeeper';
+  /** The totals of all load processes. By default, each caller has its own connection. */
+  readonly size: { readonly callers: number; readonly connections?: number };
   readonly nodes?: readonly Member<Target>[];
   readonly hasDatabases?: boolean;
 }
@@ -182,19 +190,20 @@ interface MeasureOptions {
 async function measure(
   members: readonly Member<Target>[],
   loads: readonly LoadClient[],
-  { ms, pair, nodes, hasDatabases = false }: MeasureOptions,
+  { ms, pair, size, nodes, hasDatabases = false }: MeasureOptions,
 ): Promise<{ readonly sample: Sample; readonly micros: readonly number[] }> {
   const servers = members.map(({ server }) => server);
   const ports = (nodes ?? members).map(({ port }) => port);
   const usesOneAddress = nodes !== undefined;
+  const clients = Math.ceil(size.callers / loads.length);
+  const connections = Math.ceil((size.connections ?? size.callers) / loads.length);
   const before = await Promise.all(servers.map(getCpuMs));
   const results = await Promise.all(
     loads.map((load, at) => {
-      const firstClient = at * clientsPerProcess;
-      const job = { ports, clients: clientsPerProcess, firstClient, warmupMs: 0, measureMs: ms };
+      const firstClient = at * clients;
+      const job = { ports, clients, connections, firstClient, warmupMs: 0, measureMs: ms };
       if (pair === 'busy-klock' || pair === 'busy-zookeeper') {
-        const busyJob = { ...job, port: ports[0] ?? 0, clients: busyLock.callers };
-        return load.measure({ kind: pair, job: busyJob });
+        return load.measure({ kind: pair, job: { ...job, port: ports[0] ?? 0 } });
       }
       if (pair === 'http' || pair === 'zookeeper' || pair === 'etcd') {
         return load.measure({ kind: pair, job });

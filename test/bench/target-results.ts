@@ -15,9 +15,14 @@ export const rowNames = [
   'address',
   'databases',
   'list',
+  'shared',
+  'slow-leader',
+  'slow-shared',
   'pipelined',
   'ordinary-renewals',
   'renewals',
+  'reconnects',
+  'reconnects-tls',
 ] as const;
 export type RowName = (typeof rowNames)[number];
 
@@ -39,8 +44,14 @@ export interface Sample {
   readonly loadMicros?: number;
   readonly loadCores?: number;
   readonly elapsedMs?: number;
-  /** The servers' mean resident memory after the measurement, or the application's peak. */
+  /** The connections that reconnecting clients have opened. */
+  readonly attemptCount?: number;
+  /** The servers' mean resident memory after the measurement. */
   readonly residentMib?: number;
+  /** What held locks add to the application's heap and buffers, without garbage. */
+  readonly liveMib?: number;
+  /** The CPU use of a JVM's compilers. */
+  readonly compilerCores?: number;
 }
 export type Figure = keyof Sample;
 
@@ -61,13 +72,16 @@ export function findMedian(
 
 /** Returns the median of the ratios to Redis, each taken within one round. */
 export function findRatio(row: RowResult, name: EntrantName, figure: Figure): number | undefined {
-  const ratios = ratiosByRound({ samples: row[name] ?? [], controls: row.Redis ?? [] }, figure);
+  const ratios = ratiosByRound({ samples: row[name], controls: row.Redis }, figure);
   return ratios.length === 0 ? undefined : median(ratios);
 }
 
+/** The samples of two sides that took turns. A side that wasn't measured has none. */
+export type Sides = Readonly<Record<'samples' | 'controls', readonly Sample[] | undefined>>;
+
 /** Divides each sample by the control of the same round. */
 export function ratiosByRound(
-  { samples, controls }: Readonly<Record<'samples' | 'controls', readonly Sample[]>>,
+  { samples = [], controls = [] }: Sides,
   figure: Figure,
 ): readonly number[] {
   return samples.flatMap((sample, round) => {
@@ -84,9 +98,30 @@ export function findVerdict(row: RowResult, ratioMin: number): string | undefine
   return `${ratio.toFixed(3)} of Redis' rate ${verdict} the target of ${ratioMin}`;
 }
 
+export const missing = 'not measured';
+
+export function medianText(samples: Sides['samples'], figure: Figure, unit = ''): string {
+  const value = findMedian(samples, figure);
+  return value === undefined ? missing : `${format(value)}${unit}`;
+}
+
+/** Returns the median and the range of the rounds' ratios. */
+export function ratioText(sides: Sides, figure: Figure): string {
+  const ratios = ratiosByRound(sides, figure);
+  if (ratios.length === 0) return '';
+  const range = `${Math.min(...ratios).toFixed(2)} to ${Math.max(...ratios).toFixed(2)}`;
+  return `${median(ratios).toFixed(2)} (${range})`;
+}
+
+export function format(value: number): string {
+  return value.toLocaleString('en-US', { maximumSignificantDigits: 3 });
+}
+
 const columns: readonly (readonly [Figure, heading: string, digits: number, hasRatio?: true])[] = [
   ['perSecond', 'per second', 0, true],
   ['cpuMicros', 'CPU µs', 2, true],
+  ['elapsedMs', 'elapsed ms', 0, true],
+  ['attemptCount', 'attempts', 0],
   ['p50Ms', 'p50 ms', 2],
   ['p99Ms', 'p99 ms', 2, true],
   ['maxMs', 'max ms', 0],

@@ -15,11 +15,19 @@ export interface Entrant {
   readonly name: EntrantName;
   readonly kind: TargetKind;
   readonly build?: string;
+  /** The environment of `buildSlowDisk`, if the disk is to be slow. */
+  readonly env?: Readonly<Record<string, string>>;
 }
 
 export interface TrialSetting {
   readonly entrant: Entrant;
   readonly folder: string;
+  /** Multiplies the number of callers, or the rate of a load that has a fixed one. */
+  readonly scale: number;
+}
+
+export function scaled(size: number, { scale }: Pick<TrialSetting, 'scale'>): number {
+  return Math.ceil(size * scale);
 }
 
 /** The running servers of one entrant, prepared for one load. */
@@ -79,7 +87,7 @@ export async function pipelinedTrial(setting: TrialSetting): Promise<Trial> {
  */
 export async function renewalTrial(setting: TrialSetting, perSecond: number): Promise<Trial> {
   const { lockCount, connectionCount } = renewals;
-  const perMs = perSecond / 1_000;
+  const perMs = scaled(perSecond, setting) / 1_000;
   const sha1 = sha1Hex(renewScript);
   return await withServer(setting, async (server, connect) => {
     await runFill({ port: server.port, count: lockCount });
@@ -168,7 +176,7 @@ async function beginSample(
   });
 }
 
-async function untilKeyCount(server: ServerProcess, count: number): Promise<void> {
+export async function untilKeyCount(server: ServerProcess, count: number): Promise<void> {
   await eventually(`the server has ${count} keys`, waitMsMax, async () => {
     if ((await keyCount(server)) === count) return true;
     // Each question opens a connection, which must not add much to the server's CPU time.

@@ -1,5 +1,7 @@
 import { mkdir, readFile } from 'node:fs/promises';
+import { TestAuthority } from '../harness/certificates.ts';
 import { askOnce, type PlainReply, type ServerAddress } from '../harness/connection.ts';
+import { findFreePort } from '../harness/free-port.ts';
 import { releaseScript, sha1Hex } from '../harness/request.ts';
 import { type ServerProcess, startServer } from '../harness/server-process.ts';
 import { customScript } from './requests.ts';
@@ -20,7 +22,7 @@ export interface TargetOptions {
   readonly folder: string;
   /** A different checkout of Fencepost, whose build is started. */
   readonly build?: string;
-  /** Additional arguments for Fencepost. */
+  /** Additional arguments. */
   readonly args?: readonly string[];
   readonly env?: Readonly<Record<string, string>>;
   /** Opens a message channel to the process. */
@@ -42,7 +44,7 @@ export async function startTarget(options: TargetOptions): Promise<ServerProcess
   await mkdir(folder, { recursive: true });
   return await startServer({
     kind: kind === 'fencepost' ? kind : 'redis',
-    args: kind.endsWith('-always') ? durableRedis : args,
+    args: kind.endsWith('-always') ? [...durableRedis, ...args] : args,
     ...(kind === 'valkey-always' && { program: 'valkey-server' }),
     dataFolder: folder,
     ...(build === undefined ? {} : { build }),
@@ -50,6 +52,31 @@ export async function startTarget(options: TargetOptions): Promise<ServerProcess
     channel,
     startMsMax,
   });
+}
+
+/** Starts a server that also has a port with TLS. Its clients need no certificate. */
+export async function startTlsTarget(options: TargetOptions): Promise<{
+  readonly server: ServerProcess;
+  readonly tlsPort: number;
+  readonly caFile: string;
+  readonly close: () => Promise<void>;
+}> {
+  const authority = new TestAuthority();
+  try {
+    const { cert, key } = authority.issue('node');
+    const tlsPort = await findFreePort();
+    const tls = ['--tls-port', `${tlsPort}`, '--tls-auth-clients', 'no'];
+    const args = [...(options.args ?? []), ...tls, '--tls-cert-file', cert, '--tls-key-file', key];
+    const server = await startTarget({ ...options, args });
+    const close = async (): Promise<void> => {
+      await server.end('SIGKILL');
+      authority.remove();
+    };
+    return { server, tlsPort, caFile: authority.cert, close };
+  } catch (failure) {
+    authority.remove();
+    throw failure;
+  }
 }
 
 /** Loads scripts, as lock libraries do. */
@@ -87,18 +114,9 @@ export async function getCpuMs(target: Target): Promise<number> {
 
 /** Returns the resident memory of the process, without collecting its garbage first. */
 export async function getResidentMib({ pid }: Target): Promise<number> {
-  return await getStatusMib(pid, 'VmRSS');
-}
-
-/** Unlike `maxRSS` of `process.resourceUsage()`, this doesn't start at the parent's figure. */
-export async function getPeakResidentMib({ pid }: Pick<Target, 'pid'>): Promise<number> {
-  return await getStatusMib(pid, 'VmHWM');
-}
-
-async function getStatusMib(pid: number, field: string): Promise<number> {
   const status = await readFile(`/proc/${pid}/status`, 'utf8');
-  const kib = new RegExp(`^${field}:\\s+(\\d+) kB$`, 'm').exec(status)?.[1];
-  if (kib === undefined) throw new Error(`cannot read ${field} in /proc/${pid}/status`);
+  const kib = /^VmRSS:\s+(\d+) kB$/m.exec(status)?.[1];
+  if (kib === undefined) throw new Error(`cannot read VmRSS in /proc/${pid}/status`);
   return Number(kib) / 1_024;
 }
 

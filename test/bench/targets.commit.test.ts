@@ -3,7 +3,14 @@ import { describe, expect, test, vi } from 'vitest';
 import { repositoryFolder } from '../harness/product.ts';
 import { drawChart } from './chart.ts';
 import { parseOptions } from './options.ts';
-import { blocksOf, failoverHeadline, pages, replaceBlocks, type Saved } from './pages.ts';
+import {
+  blocksOf,
+  changeLines,
+  failoverHeadline,
+  pages,
+  replaceBlocks,
+  type Saved,
+} from './pages.ts';
 import { parseRedisBenchmark } from './redis-benchmark.ts';
 import { findRatio, findVerdict } from './target-results.ts';
 import { warmUp } from './targets.ts';
@@ -12,6 +19,25 @@ test('--rows selects rows of --targets, and rejects unknown ones', () => {
   const options = parseOptions(['--rows', 'leader,list', '--compare', 'old']);
   expect(options).toMatchObject({ parts: 'targets', rows: ['leader', 'list'], rounds: 5 });
   expect(() => parseOptions(['--rows', 'sett'])).toThrow("there is no row 'sett'");
+});
+
+test('--scale applies only to the rows of --targets', () => {
+  expect(parseOptions(['--rows', 'shared', '--scale', '0.1']).scale).toBe(0.1);
+  expect(() => parseOptions(['--docs', '--scale', '10'])).toThrow('--scale needs --targets');
+});
+
+test('a rate that falls, or a time that rises, by more than a tenth is marked as a loss', () => {
+  const at = (perSecond: number, cpuMicros: number) => [{ perSecond, cpuMicros }];
+  const before = at(100, 100);
+  const rows = {
+    release: { Fencepost: at(89, 80), before },
+    klock: { Fencepost: at(120, 111), before },
+    http: { Fencepost: at(91, 109), before },
+    shared: { Fencepost: at(1, 1) },
+  };
+  const free = { samples: at(100, 120), controls: at(1, 500), before };
+  const [, ...lines] = changeLines({ targets: { rows }, client: { heldLocks: 1, rows: { free } } });
+  expect(lines.map((line) => line.at(-1))).toEqual(['LOSES', '', '', 'LOSES', '', '', 'LOSES']);
 });
 
 test('the output of redis-benchmark is read by column name', () => {
@@ -75,11 +101,14 @@ describe('a report', () => {
   const versions = { node: 'v24.1.0', redis: '7', valkey: null, etcd: '3' };
   const saved: Saved = {
     machine: { cores: 8, cpu: '', commit: '', ...versions },
-    options: { rounds: 3, seconds: 1, warmupCount: 1 },
+    options: { rounds: 3, seconds: 1, warmupCount: 1, scale: 1 },
     targets: { rows: { leader: { Fencepost: samples(7), Redis: samples(9) } } },
     client: { heldLocks: 1, rows: { cluster: { samples: samples(3), controls: samples(2) } } },
     zookeeper: { versions: '', comparisons: [{ nodeCount: 3, use: 'leader', servers }] },
     light: [],
+    java: [],
+    waits: [],
+    settings: [],
     failover: [{ contender: 'Fencepost', fault: 'kill', samples: [] }],
   };
 
@@ -95,11 +124,11 @@ describe('a report', () => {
     expect(client).toContain('| 3/s | 2/s | 1.50 (1.50 to 1.50) |');
   });
 
-  test('gives the README one rate in each cell, and marks the rows that are missing', () => {
+  test('gives the README the range of each ratio, and marks the rows that are missing', () => {
     const { speed } = blocksOf(saved);
     expect(speed).toContain('on 8 shared cores with Node.js 24:');
-    expect(speed).toContain('| Redlock on three such servers | 7 | 9 |');
-    expect(speed).toContain('| three ZooKeeper nodes | 40 | 20 |');
+    expect(speed).toContain('| Redlock on three such servers | 7 | 9 | 0.78 (0.78 to 0.78) |');
+    expect(speed).toContain('| three ZooKeeper nodes | 40 | 20 | 2.00 (0.50 to 3.00) |');
     expect(speed).toContain('| three etcd nodes | 40 | not measured |');
   });
 });

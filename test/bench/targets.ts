@@ -5,12 +5,15 @@ import { messageOf } from '../../src/base/errors.ts';
 import { measureInRotation } from './in-turns.ts';
 import type { BenchOptions } from './options.ts';
 import { measureRebuilds, rebuildShareMax } from './rebuilds.ts';
+import { reconnectTrial } from './reconnects.ts';
+import { buildSlowDisk } from './slow-disk.ts';
 import { type PairLoad, type Placement, pairTrial } from './target-pairs.ts';
 import {
   findVerdict,
   type RowName,
   type RowResult,
   rowTable,
+  type Sample,
   type TargetResults,
 } from './target-results.ts';
 import {
@@ -28,9 +31,17 @@ interface RowPlan {
   readonly open: (setting: TrialSetting) => Promise<Trial>;
   /** The length of a measurement, as a share of `--seconds`. */
   readonly share: number;
+  /** The length of the warm-up, as a multiple of `--warmup`. By default, 1. */
+  readonly warmupFactor?: number;
+  /** Limits `--rounds` for a row whose rounds are long. */
+  readonly roundsMax?: number;
+  readonly hasSlowDisk?: true;
   /** The target for the rate, as a share of Redis'. Rates are too noisy to fail a run. */
   readonly ratioMin?: number;
 }
+
+/** The warm-up needs more pairs, because the code for each batch runs so seldom. */
+const sharedPlan: RowPlan = { ...pairPlan('set', 'shared'), share: 1, warmupFactor: 4 };
 
 const plans: Readonly<Record<RowName, RowPlan>> = {
   release: pairPlan('set', 'single'),
@@ -44,9 +55,15 @@ const plans: Readonly<Record<RowName, RowPlan>> = {
   address: pairPlan('redlock', 'all'),
   databases: { ...pairPlan('redlock', 'databases'), ratioMin: 0.4 },
   list: pairPlan('redlock', 'list'),
+  shared: sharedPlan,
+  'slow-leader': { ...pairPlan('set', 'leader'), hasSlowDisk: true },
+  'slow-shared': { ...sharedPlan, hasSlowDisk: true },
   pipelined: { open: pipelinedTrial, share: 1 / 2 },
   'ordinary-renewals': renewalPlan(renewalsPerSecond.ordinary),
-  renewals: renewalPlan(renewalsPerSecond.peak),
+  // A short round can miss the major garbage collections, which decide the 99th percentile.
+  renewals: { ...renewalPlan(renewalsPerSecond.peak), share: 5, roundsMax: 3 },
+  reconnects: reconnectPlan(false),
+  'reconnects-tls': reconnectPlan(true),
 };
 
 function pairPlan(pair: PairLoad, placement: Placement): RowPlan {
@@ -57,17 +74,33 @@ function renewalPlan(perSecond: number): RowPlan {
   return { open: (setting) => renewalTrial(setting, perSecond), share: 2 / 3 };
 }
 
+/** The load that precedes each round warms the server up. Real reconnects meet cold code too. */
+function reconnectPlan(usesTls: boolean): RowPlan {
+  const open: RowPlan['open'] = (setting) => reconnectTrial(setting, usesTls);
+  return { open, share: 1, warmupFactor: 0, roundsMax: 3 };
+}
+
+const warmupStepMsMax = 2_000;
+
+interface Warmup {
+  readonly count: number;
+  readonly stepMs: number;
+  /** Ends the warm-up early. */
+  readonly isWarm?: (sample: Sample) => boolean;
+}
+
 /**
  * Runs at least `count` operations. V8 compiles a function after a number of calls, so a warm-up of
  * a fixed time would end too early for the slowest loads.
  */
 export async function warmUp(
   trial: Pick<Trial, 'measure'>,
-  { count, stepMs }: { readonly count: number; readonly stepMs: number },
+  { count, stepMs, isWarm }: Warmup,
 ): Promise<void> {
   for (let doneCount = 0; doneCount < count;) {
-    const { perSecond } = await trial.measure(stepMs);
-    doneCount += (perSecond * stepMs) / 1_000;
+    const sample = await trial.measure(stepMs);
+    if (isWarm?.(sample)) return;
+    doneCount += (sample.perSecond * stepMs) / 1_000;
   }
 }
 
@@ -124,22 +157,26 @@ export async function measureTargets(
 async function measureRow(
   plan: RowPlan,
   entrants: readonly Entrant[],
-  { rounds, seconds, warmupCount }: BenchOptions,
+  { rounds, seconds, warmupCount, scale }: BenchOptions,
   root: string,
 ): Promise<RowResult> {
   const measureMs = seconds * plan.share * 1_000;
+  const { warmupFactor = 1, roundsMax = rounds } = plan;
   const trials: Trial[] = [];
   try {
     for (const entrant of entrants) {
       const folder = join(root, entrant.name);
       await mkdir(folder, { recursive: true });
-      const trial = await plan.open({ entrant, folder });
+      const disk = plan.hasSlowDisk && { env: buildSlowDisk(folder) };
+      const trial = await plan.open({ entrant: { ...entrant, ...disk }, folder, scale });
       trials.push(trial);
       // Redis compiles nothing, so only its clients need a warm-up.
-      const count = entrant.kind === 'fencepost' ? warmupCount : 1;
-      await warmUp(trial, { count, stepMs: measureMs });
+      const count = (entrant.kind === 'fencepost' ? warmupCount : 1) * warmupFactor;
+      await warmUp(trial, { count, stepMs: Math.min(measureMs, warmupStepMsMax) });
     }
-    const samples = await measureInRotation(trials, rounds, (each) => each.measure(measureMs));
+    const samples = await measureInRotation(trials, Math.min(rounds, roundsMax), (each) =>
+      each.measure(measureMs),
+    );
     return Object.fromEntries(entrants.map(({ name }, place) => [name, samples[place]]));
   } finally {
     for (const trial of trials) await trial.close();

@@ -1,6 +1,13 @@
 import { connect, type Socket } from 'node:net';
 import type { LoadResult } from './load-result.ts';
-import { type PairClient, type PairJob, PairNames, runPairs } from './pair-load.ts';
+import {
+  batchWrites,
+  type PairClient,
+  type PairJob,
+  PairNames,
+  runPairs,
+  shareConnections,
+} from './pair-load.ts';
 
 export interface ZooKeeperJob extends PairJob {
   /** Each client uses one of these ports. */
@@ -10,25 +17,13 @@ export interface ZooKeeperJob extends PairJob {
 }
 
 export async function runZooKeeper(job: ZooKeeperJob): Promise<LoadResult> {
-  return await runPairs(job, (at) => {
-    const number = job.firstClient + at;
-    return openZooKeeperLock(job.ports[number % job.ports.length] ?? 0, number);
-  });
-}
-
-/** Runs ZooKeeper's cheapest lock: creates an empty ephemeral znode, and deletes it. */
-export async function openZooKeeperLock(port: number, number: number): Promise<PairClient> {
-  const client = await ZooKeeperClient.open(port);
-  const names = new PairNames(number);
-  let path = '';
-  return {
-    acquire: () => {
-      path = `/${names.next().key}`;
-      return client.create(path);
-    },
-    release: () => client.delete(path),
-    close: () => client.close(),
-  };
+  const { ports, firstClient } = job;
+  const sessionOf = shareConnections(job, (at) =>
+    ZooKeeperClient.open(ports[(firstClient + at) % ports.length] ?? 0),
+  );
+  return await runPairs(job, async (at) =>
+    (await sessionOf(at)).clientOf(new PairNames(firstClient + at)),
+  );
 }
 
 const opcodes = { create: 1, delete: 2, getData: 4, getChildren: 8, closeSession: -11 } as const;
@@ -49,30 +44,36 @@ const [noWatch, watch] = ['\0', '\x01'];
 const anyVersion = int32(-1);
 
 /**
- * One session, with one request in flight and no pings. `zookeeper.jute` in ZooKeeper's source
+ * One session without pings, which callers can share. `zookeeper.jute` in ZooKeeper's source
  * defines the messages. Like the client in `quorum-load.ts`, it uses `onread` and latin1 strings,
  * so that both loads take a similar share of the cores.
  */
 export class ZooKeeperClient {
   readonly #socket: Socket;
+  readonly #write: (request: string) => void;
   #xid = 0;
   #received = '';
-  #pending: { resolve(reply: string): void; reject(failure: Error): void } | undefined;
+  /** ZooKeeper replies in order. */
+  readonly #pending: { resolve(reply: string): void; reject(failure: Error): void }[] = [];
 
   /** Ends the wait for a watch event, which the closing of the connection also does. */
   #wake: () => void = () => {};
 
   private constructor(port: number) {
-    const buffer = Buffer.allocUnsafe(4_096);
+    const buffer = Buffer.allocUnsafe(16_384);
     const callback = (length: number): boolean => {
       this.#read(buffer.toString('latin1', 0, length));
       return true;
     };
     const onread = { buffer, callback };
     this.#socket = connect({ host: '127.0.0.1', port, noDelay: true, onread });
-    this.#socket.on('error', (failure) => this.#pending?.reject(failure));
+    this.#write = batchWrites(this.#socket);
+    const fail = (failure: Error): void => {
+      for (const { reject } of this.#pending.splice(0)) reject(failure);
+    };
+    this.#socket.on('error', fail);
     this.#socket.on('close', () => {
-      this.#pending?.reject(closedError());
+      fail(closedError());
       this.#wake();
     });
   }
@@ -90,6 +91,19 @@ export class ZooKeeperClient {
     if (grantedTimeoutMs > 0) return client;
     client.#socket.destroy();
     throw new Error(`ZooKeeper on port ${port} refused a session`);
+  }
+
+  /** Runs ZooKeeper's cheapest lock: creates an empty ephemeral znode, and deletes it. */
+  clientOf(names: PairNames): PairClient {
+    let path = '';
+    return {
+      acquire: () => {
+        path = `/${names.next().key}`;
+        return this.create(path);
+      },
+      release: () => this.delete(path),
+      close: () => this.close(),
+    };
   }
 
   async create(path: string): Promise<void> {
@@ -129,12 +143,10 @@ export class ZooKeeperClient {
 
   /** Closes an idle session, which would otherwise expire during a later measurement. */
   async close(): Promise<void> {
-    try {
-      const isIdle = this.#pending === undefined && !this.#socket.destroyed;
-      if (isIdle) await this.#ask('closeSession', '');
-    } finally {
-      this.#socket.destroy();
-    }
+    const isIdle = this.#pending.length === 0 && !this.#socket.destroyed;
+    // ZooKeeper closes the connection with the session, and its own client ignores errors here too.
+    if (isIdle) await this.#ask('closeSession', '').catch(() => undefined);
+    this.#socket.destroy();
   }
 
   /**
@@ -162,8 +174,8 @@ export class ZooKeeperClient {
   #send(message: string): Promise<string> {
     if (this.#socket.destroyed) return Promise.reject(closedError());
     return new Promise((resolve, reject) => {
-      this.#pending = { resolve, reject };
-      this.#socket.write(sized(message), 'latin1');
+      this.#pending.push({ resolve, reject });
+      this.#write(sized(message));
     });
   }
 
@@ -174,12 +186,8 @@ export class ZooKeeperClient {
       if (this.#received.length < end) return;
       const message = this.#received.slice(4, end);
       this.#received = this.#received.slice(end);
-      if (readInt32(message, 0) === watchEventXid) {
-        this.#wake();
-      } else {
-        this.#pending?.resolve(message);
-        this.#pending = undefined;
-      }
+      if (readInt32(message, 0) === watchEventXid) this.#wake();
+      else this.#pending.shift()?.resolve(message);
     }
   }
 }

@@ -7,13 +7,16 @@ import { eventually } from '../harness/eventually.ts';
 import { reservePorts } from '../harness/free-port.ts';
 import { findFailure, findMissingFile } from '../harness/requirements.ts';
 import { RunningProcess } from '../harness/running-process.ts';
-import type { TargetGroup } from './cluster-target.ts';
+import { portsOf, type TargetGroup } from './cluster-target.ts';
 
 export interface ZooKeeperOptions {
   readonly folder: string;
   readonly nodeCount: number;
   readonly heapMibMax: number;
 }
+
+/** The limit that Apache's `zkEnv.sh` sets. The JVM's default depends on the machine's memory. */
+export const usualHeapMib = 1_000;
 
 const jar = '/usr/share/java/zookeeper.jar';
 /** Without a logger, a server that can't start doesn't say why. */
@@ -71,6 +74,11 @@ export async function findMode(port: number): Promise<string | undefined> {
   socket.setTimeout(statusMsMax, () => socket.destroy());
   socket.write('srvr');
   return /^Mode: (\w+)/m.exec(await text(socket).catch(() => ''))?.[1];
+}
+
+export async function findLeaderPort(group: TargetGroup): Promise<number> {
+  const modes = await Promise.all(portsOf(group).map(findMode));
+  return portsOf(group)[modes.indexOf('leader')] ?? 0;
 }
 
 /** Runs `java` directly, because `zkServer.sh` also opens a port for JMX. */

@@ -54,6 +54,12 @@ describe.skipIf(lacks('java', findZooKeeperProblem)).each([
     expect((await run(3)).pairCount).toBeGreaterThan(0);
   });
 
+  test('callers can share a session', async () => {
+    const job = { ports: portsOf(group), firstClient: 0, warmupMs: 0, measureMs: 100 };
+    const { pairCount } = await runZooKeeper({ ...job, clients: 100, connections: 2 });
+    expect(pairCount).toBeGreaterThanOrEqual(50);
+  });
+
   test('the recipe makes a second client wait until the holder releases', async () => {
     const [holder, waiter] = [await openOnLastNode(), await openOnLastNode()];
     await holder.ensureParent('/queue');

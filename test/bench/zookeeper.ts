@@ -6,7 +6,7 @@ import type { BenchOptions } from './options.ts';
 import { etcdTrial, klockTrial, type Use, type UseTrial, zooKeeperTrial } from './target-pairs.ts';
 import type { Sample } from './target-results.ts';
 import { warmUp } from './targets.ts';
-import { describeZooKeeper } from './zookeeper-target.ts';
+import { describeZooKeeper, usualHeapMib } from './zookeeper-target.ts';
 
 /* `--zookeeper` compares `KLOCK` with the locks of ZooKeeper and, if it is installed, of etcd. */
 
@@ -35,14 +35,12 @@ interface Server {
   readonly open: (folder: string) => Promise<UseTrial>;
 }
 
-/** The limit that Apache's `zkEnv.sh` sets. The JVM's default depends on the machine's memory. */
-const usualHeapMib = 1_000;
 /** A JVM fills a large heap with garbage, so the usual limit alone would overstate its needs. */
 const smallHeapMib = 64;
 /** The JVM needs more calls than V8 before it has optimised a function. */
 const jvmWarmupFactor = 3;
-/** A further use runs mostly code that the first one has warmed up. */
-const laterWarmupShare = 1 / 12;
+/** A further use runs mostly code that the first one has warmed up, but large batches don't. */
+const warmupShares: Record<Use, number> = { leader: 1, all: 1 / 12, shared: 1 / 2, busy: 1 / 12 };
 
 export async function measureZooKeeper(
   options: BenchOptions,
@@ -59,7 +57,8 @@ async function compare(
   { folder: parent, progress }: Context,
 ): Promise<readonly Comparison[]> {
   const root = join(parent, `zookeeper-${nodeCount}`);
-  const uses: readonly Use[] = nodeCount === 1 ? ['leader', 'busy'] : ['leader', 'all', 'busy'];
+  const uses: readonly Use[] =
+    nodeCount === 1 ? ['leader', 'busy'] : ['leader', 'all', 'shared', 'busy'];
   const stepMs = seconds * 500;
   const running: (Server & UseTrial)[] = [];
   try {
@@ -71,9 +70,8 @@ async function compare(
     const comparisons: Comparison[] = [];
     for (const use of uses) {
       const entrants = running.filter((each) => each.uses.includes(use));
-      const share = use === uses[0] ? 1 : laterWarmupShare;
       for (const { measure, warmupFactor } of entrants) {
-        const count = Math.max(1, warmupCount * warmupFactor * share);
+        const count = Math.max(1, warmupCount * warmupFactor * warmupShares[use]);
         await warmUp({ measure: (ms) => measure(ms, use) }, { count, stepMs });
       }
       const all = await measureInRotation(entrants, rounds, (each) => each.measure(stepMs, use));

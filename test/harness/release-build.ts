@@ -1,6 +1,6 @@
 import { execFile } from 'node:child_process';
 import { existsSync } from 'node:fs';
-import { cp, mkdir, mkdtemp, rename, rm, symlink } from 'node:fs/promises';
+import { cp, mkdir, mkdtemp, rename, rm, symlink, writeFile } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { promisify } from 'node:util';
@@ -42,6 +42,7 @@ function findHistoryProblem(release: Release): string | undefined {
 /**
  * Builds a release from this repository's history, once, and returns its folder. It has the
  * packages of its own lock file, except for those that its bundler takes from this checkout.
+ * Only the last release has its client, which the benchmark compares.
  */
 export async function buildRelease(release: Release): Promise<string> {
   const repository = repositoryFolder();
@@ -70,6 +71,7 @@ export async function buildRelease(release: Release): Promise<string> {
 }
 
 const run = promisify(execFile);
+const tsc = (): string => join(repositoryFolder(), 'node_modules', '.bin', 'tsc');
 
 /** 0.8.0 has the second path, and earlier releases have no bundle. */
 const bundlers = ['bin/tools/build.js', 'bin/build.js'];
@@ -82,19 +84,24 @@ async function compile(release: Release, folder: string): Promise<void> {
   await run('tar', ['-xf', archive], { cwd: folder });
   await rm(archive);
   const bundler = bundlers.find((path) => existsSync(join(folder, path)));
-  if (bundler !== undefined) return await bundle(folder, bundler);
+  if (bundler !== undefined) return await bundle(folder, bundler, release === lastRelease);
   // The types of today's packages may differ from those that the release was checked with.
   const flags = ['-p', 'tsconfig.build.json', '--noCheck', '--declaration', 'false'];
-  await run(join(repository, 'node_modules', '.bin', 'tsc'), flags, { cwd: folder });
+  await run(tsc(), flags, { cwd: folder });
 }
 
 /** Builds elsewhere, because 0.8.0 takes every source below `node_modules` for a package. */
-async function bundle(folder: string, bundler: string): Promise<void> {
+async function bundle(folder: string, bundler: string, hasClient: boolean): Promise<void> {
   const outside = await mkdtemp(join(tmpdir(), 'fencepost-release-'));
   try {
     await cp(folder, outside, { recursive: true });
     await symlink(join(repositoryFolder(), 'node_modules'), join(outside, 'node_modules'));
     await run(process.execPath, [bundler], { cwd: outside });
+    if (hasClient) {
+      const flags = ['-p', 'tsconfig.library.json', '--noCheck', '--declaration', 'false'];
+      await run(tsc(), flags, { cwd: outside });
+      await writeFile(join(outside, 'dist/library/package.json'), '{ "type": "commonjs" }');
+    }
     await cp(join(outside, 'dist'), join(folder, 'dist'), { recursive: true });
   } finally {
     await rm(outside, { recursive: true, force: true });
