@@ -17,6 +17,7 @@ interface Visit extends Linked<Visit> {
    * collection, and every HTTP request has a session.
    */
   session: Session<Connection> | undefined;
+  isActive: boolean;
   heldBytes: number;
   lastActiveAtMs: number;
   /** The session is visited again when the idle timeout has passed since this time. */
@@ -31,7 +32,8 @@ export class SessionRegistry implements SessionsPort {
   /** How many sessions have lost their sockets, but still run requests. */
   lostCount = 0;
   readonly #visits = new Map<number, Visit>();
-  readonly #active = new Set<Visit>();
+  /** May include closed sessions. A `Set` would leave its former tables in V8's old generation. */
+  readonly #active: Visit[] = [];
   /** Ordered by `sinceMs`, to within the interval of `sweep`. */
   readonly #byIdleTime = new LinkedList<Visit>();
   #lastId = 0;
@@ -69,6 +71,7 @@ export class SessionRegistry implements SessionsPort {
     const { lastActiveAtMs } = session;
     const visit: Visit = {
       session,
+      isActive: false,
       heldBytes: 0,
       lastActiveAtMs,
       sinceMs: lastActiveAtMs,
@@ -82,14 +85,15 @@ export class SessionRegistry implements SessionsPort {
   /** Includes the session in the checks, until `Connection.tryRest` succeeds. */
   wake(session: Session<Connection>): void {
     const visit = this.#visits.get(session.id);
-    if (visit !== undefined) this.#active.add(visit);
+    if (visit === undefined || visit.isActive) return;
+    visit.isActive = true;
+    this.#active.push(visit);
   }
 
   remove(session: Session<Connection>): void {
     const visit = this.#visits.get(session.id);
     if (visit === undefined) return;
     this.#heldBytes -= visit.heldBytes;
-    this.#active.delete(visit);
     this.#byIdleTime.delete(visit);
     this.#visits.delete(session.id);
     visit.session = undefined;
@@ -111,7 +115,8 @@ export class SessionRegistry implements SessionsPort {
    */
   sweep(nowMs: number, idleMsMax: number): void {
     for (const visit of this.#active) {
-      const session = sessionOf(visit);
+      const { session } = visit;
+      if (session === undefined) continue;
       if (session.lastActiveAtMs !== visit.lastActiveAtMs)
         this.#requeue(visit, session.lastActiveAtMs);
       closeIfOverdue(session, nowMs, idleMsMax);
@@ -131,11 +136,14 @@ export class SessionRegistry implements SessionsPort {
    * after `sweep`, because it ends the visits to the sessions that have come to rest.
    */
   limitMemory(bytesMax: number, subscriptions: ServerPort['subscriptions']): void {
-    for (const visit of this.#active) {
-      const bytes = heldBytesOf(sessionOf(visit), subscriptions);
+    for (const visit of this.#active.splice(0)) {
+      const { session } = visit;
+      if (session === undefined) continue;
+      const bytes = heldBytesOf(session, subscriptions);
       this.#heldBytes += bytes - visit.heldBytes;
       visit.heldBytes = bytes;
-      if (sessionOf(visit).connection.tryRest()) this.#active.delete(visit);
+      visit.isActive = !session.connection.tryRest();
+      if (visit.isActive) this.#active.push(visit);
     }
     if (this.#heldBytes <= bytesMax) return;
     const visits = [...this.#visits.values()].filter(({ heldBytes }) => heldBytes > 0);

@@ -14,6 +14,10 @@ import { type Lease, leaseOf, NEVER, tokenOf, valueBytesOf, valueTypes } from '.
  * heap: numbers in typed arrays, strings as bytes in slots. As objects, a million leases would take
  * three times the memory, and the garbage collector's pauses would exceed a few milliseconds.
  *
+ * A renewal of a lease that has outlived a sweep is packed at once. Its object would live just long
+ * enough to reach V8's old generation, so that steady renewals would cause a major collection every
+ * few seconds. Packing costs CPU time, so a key that changes often becomes an object again.
+ *
  * Leases with long strings are never packed, so that replies and scripts that refer to a value
  * thousands of times can share one copy. Leases with `elements` count as long.
  *
@@ -76,6 +80,7 @@ export class LeaseRows {
     const at = row & rowMask;
     chunk.expiryPositions[at] = UNSCHEDULED;
     chunk.listPositions[at] = -1;
+    chunk.packedUpdatesLeft[at] = 0;
     this.#fill(chunk, at, lease, isOld);
     return row;
   }
@@ -83,8 +88,11 @@ export class LeaseRows {
   /** Replaces `previous`, the lease in `row`, with another lease for the same key. */
   update(row: number, previous: Lease, lease: Lease): void {
     const chunk = this.#chunkOf(row);
-    this.#clear(chunk, row & rowMask, previous);
-    this.#fill(chunk, row & rowMask, lease, false);
+    const at = row & rowMask;
+    const left = chunk.packedUpdatesLeft[at] ?? 0;
+    if (left > 0) chunk.packedUpdatesLeft[at] = left - 1;
+    this.#clear(chunk, at, previous);
+    this.#fill(chunk, at, lease, left > 0);
   }
 
   /** @param lease the lease in the row */
@@ -128,12 +136,13 @@ export class LeaseRows {
    * `limits.packingTicks`th call.
    */
   packUnused(): void {
-    if (this.#objectCount === 0) return;
     this.#sweepCount += 1;
     const step = limits.packingTicks;
     for (let number = this.#sweepCount % step; number < this.#chunks.length; number += step) {
       const chunk = this.#chunks[number];
-      for (let at = 0; chunk !== undefined && at < rowsPerChunk; at += 1) {
+      if (chunk === undefined) continue;
+      chunk.packedUpdatesLeft.fill(limits.packedUpdateCountMax);
+      for (let at = 0; this.#objectCount > 0 && at < rowsPerChunk; at += 1) {
         if (chunk.states[at] === IDLE) this.#drop(chunk, at);
         else if (chunk.states[at] === USED) chunk.states[at] = IDLE;
       }
@@ -439,6 +448,8 @@ interface Chunk {
   readonly writes: Float64Array;
   readonly marks: Uint8Array;
   readonly states: Uint8Array;
+  /** How many further updates are packed at once, until the next sweep. */
+  readonly packedUpdatesLeft: Uint8Array;
 }
 
 /** Finds the leases only on demand, because visiting a million rows at once takes 10 ms. */
@@ -459,7 +470,7 @@ function detachUnhashed(chunk: Chunk): void {
   chunk.unhashed = undefined;
 }
 
-const columnBytes = 5 * 8 + 4 * 4 + 3 * 2 + 3;
+const columnBytes = 5 * 8 + 4 * 4 + 3 * 2 + 4;
 
 /** Includes the reference to the object. */
 const bytesPerRow = columnBytes + 8;
@@ -491,6 +502,7 @@ function newChunk(number: number): Chunk {
     types: new Uint8Array(buffer, startOf(62), rowsPerChunk),
     marks: new Uint8Array(buffer, startOf(63), rowsPerChunk),
     states: new Uint8Array(buffer, startOf(64), rowsPerChunk),
+    packedUpdatesLeft: new Uint8Array(buffer, startOf(65), rowsPerChunk),
   };
 }
 

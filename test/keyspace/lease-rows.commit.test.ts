@@ -1,5 +1,5 @@
 import * as fc from 'fast-check';
-import { expect, test } from 'vitest';
+import { describe, expect, test } from 'vitest';
 import { limits } from '../../src/base/limits.ts';
 import { packedGrantOf } from '../../src/keyspace/grant.ts';
 import { type Lease, leaseOf, NEVER, tokenOf, valueTypes } from '../../src/keyspace/lease.ts';
@@ -69,6 +69,49 @@ test('a lease stays an object while it is used, and only so many do', () => {
   sweep(rows, 2);
   expect(rows.objectCount).toBe(0);
   expect(rows.leaseAt(row)).toEqual(lease);
+});
+
+describe('an update', () => {
+  function setUp() {
+    const rows = new LeaseRows(0);
+    const row = rows.add(leaseOf({ ...emptyLease, key: 'key' }));
+    let expiresAtMs = 0;
+    /** Returns whether the new lease is an object. */
+    const renew = (): boolean => {
+      expiresAtMs += 1;
+      const lease = leaseOf({ ...emptyLease, key: 'key', expiresAtMs });
+      rows.update(row, rows.leaseAt(row), lease);
+      expect(rows.peekAt(row)).toEqual(lease);
+      return rows.objectCount === 1;
+    };
+    return { rows, row, renew };
+  }
+
+  test('of an old lease is packed at once, even if the lease is never idle for long', () => {
+    const { rows, renew } = setUp();
+    for (let round = 0; round < 10; round += 1) {
+      sweep(rows, 1);
+      expect([renew(), renew(), renew()]).toEqual([false, false, false]);
+    }
+  });
+
+  test('of a busy key is packed only a few times in each sweep', () => {
+    const { rows, renew } = setUp();
+    for (let round = 0; round < 3; round += 1) {
+      sweep(rows, 1);
+      const packed = Array.from({ length: 1_000 }, renew).filter((isObject) => !isObject);
+      expect(packed).toHaveLength(limits.packedUpdateCountMax);
+    }
+  });
+
+  test('of a young lease is not packed, even in the row of an old one', () => {
+    const { rows, row, renew } = setUp();
+    expect(renew()).toBe(true);
+    sweep(rows, 1);
+    rows.free(row, rows.peekAt(row));
+    expect(rows.add(leaseOf({ ...emptyLease, key: 'key' }))).toBe(row);
+    expect(renew()).toBe(true);
+  });
 });
 
 test('100,000 leases take less than 120 bytes each', () => {

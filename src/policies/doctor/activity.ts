@@ -1,18 +1,17 @@
 import type { ByteString } from '../../base/byte-string.ts';
 import { limits } from '../../base/limits.ts';
-import { grantedAtMs, holderTextOf } from '../../keyspace/grant.ts';
-import type { Hold } from '../../keyspace/hold.ts';
+import { grantedAtMs } from '../../keyspace/grant.ts';
 import { comparedHolderCount, outerHoldersOf } from '../../keyspace/holders.ts';
 import type { Keyspace } from '../../keyspace/keyspace.ts';
 import type { Lease } from '../../keyspace/lease.ts';
 import { type Client, clientOf, isSameClient } from './client.ts';
 
 /*
- * Facts about the current leases, for operators: who has been refused a lock, and when its holders
- * have last extended it. Unlike findings, they need no proof, because they accuse no client.
+ * Facts about the current leases, for operators: who has been refused a lock. Unlike findings, they
+ * need no proof, because they accuse no client. The same holds for `extensions.ts`.
  *
  * Acquiring a free lock and releasing it record nothing. The memory is bounded and starts empty,
- * so each table knows since when it is complete. All times are log times.
+ * so the table knows since when it is complete. All times are log times.
  */
 
 /** The refusals of one lease, and of earlier ones if the queue has passed their clients over. */
@@ -154,52 +153,6 @@ export function refusedClientOf(clients: RefusedClient[], client: Client): Refus
   return added;
 }
 
-export interface Extension {
-  readonly atMs: number;
-  /** Undefined if the holder's connection, or one with its name, has extended the lease. */
-  readonly other: Client | undefined;
-}
-
-/** Remembers the last extension of each hold. Every replica sees them, so they outlast a leader. */
-export class ExtensionTable {
-  readonly #countMax: number;
-  #recent = new Map<ByteString, Extension>();
-  #older = new Map<ByteString, Extension>();
-  #recentSinceMs = 0;
-  /** The table has all extensions since this time. */
-  knownSinceMs = 0;
-
-  constructor(countMax: number) {
-    this.#countMax = countMax;
-  }
-
-  /** Forgets everything, because this replica hasn't applied the entries until now. */
-  restart(nowMs: number): void {
-    this.#recent.clear();
-    this.#older.clear();
-    this.#recentSinceMs = nowMs;
-    this.knownSinceMs = nowMs;
-  }
-
-  add(lock: Pick<Lease, 'db' | 'key'>, hold: Pick<Hold, 'grant'>, extension: Extension): void {
-    const { atMs } = extension;
-    // Redisson's script creates its hash and then sets the first expiry. That is no extension.
-    if (atMs <= grantedAtMs(hold) || lock.key.length > limits.lockBytesMax) return;
-    if (this.#recent.size >= this.#countMax / 2) {
-      this.#older = this.#recent;
-      this.#recent = new Map();
-      this.knownSinceMs = this.#recentSinceMs;
-      this.#recentSinceMs = atMs;
-    }
-    this.#recent.set(idOfHold(lock, hold), extension);
-  }
-
-  findLast(lock: Pick<Lease, 'db' | 'key'>, hold: Pick<Hold, 'grant'>): Extension | undefined {
-    const id = idOfHold(lock, hold);
-    return this.#recent.get(id) ?? this.#older.get(id);
-  }
-}
-
 /** Holders come and go, so their count continues while one that has blocked a client is left. */
 function isAbout(entry: RefusedLease, lease: Lease): boolean {
   if (entry.leaseId !== leaseIdOf(lease)) return false;
@@ -215,9 +168,4 @@ function leaseIdOf(lease: Lease): ByteString {
 
 export function idOf({ db, key }: Pick<Lease, 'db' | 'key'>): ByteString {
   return `${db} ${key}`;
-}
-
-/** The holders of one lock differ in their time of acquisition or in their connection. */
-function idOfHold(lock: Pick<Lease, 'db' | 'key'>, hold: Pick<Hold, 'grant'>): ByteString {
-  return `${grantedAtMs(hold)} ${holderTextOf(hold)} ${idOf(lock)}`;
 }

@@ -18,7 +18,7 @@ import {
 import type { Cause } from '../../keyspace/lock-history.ts';
 import { endsEarlier, type LeaseChange, type LockWatcher } from '../../keyspace/lock-watcher.ts';
 import type { PolicyContext } from '../context.ts';
-import { ExtensionTable, RefusalTable } from './activity.ts';
+import { RefusalTable } from './activity.ts';
 import type { ClientWork } from './call.ts';
 import {
   type Client,
@@ -30,6 +30,7 @@ import {
 } from './client.ts';
 import { Copies, type FindLease } from './copies.ts';
 import { type DoctorState, Examination } from './examination.ts';
+import { ExtensionTable } from './extensions.ts';
 import { type DoctorEvent, type FindingKind, findingOf } from './finding.ts';
 import { Groups } from './groups.ts';
 import {

@@ -11,16 +11,17 @@ import { kindOf } from '../../keyspace/key-kind.ts';
 import type { Lease, Place } from '../../keyspace/lease.ts';
 import { array, bulkOrNull, integer, NULL, type Reply } from '../../resp/reply.ts';
 import { isHeldByList } from '../redlock/vote-record.ts';
-import { type Extension, isStillWanted } from './activity.ts';
+import { isStillWanted } from './activity.ts';
 import { findAcquirer, isSameClient } from './client.ts';
 import type { Doctor } from './doctor.ts';
+import type { Extension } from './extensions.ts';
 import { describeGroup } from './kdoctor.ts';
 import { isExclusive, ownersOf } from './owners.ts';
 
 /*
- * The fields that `DETAILS` adds to KGET and KLOCKS. The facts
- * come from `policies/doctor/activity.ts`. A field named `…-known-ms` is nil if the facts cover the
- * whole lease, and otherwise says for how long they have been collected.
+ * The fields that `DETAILS` adds to KGET and KLOCKS. The facts come from `activity.ts` and
+ * `extensions.ts`. A field named `…-known-ms` is nil if the facts cover the whole lease, and
+ * otherwise says for how long they have been collected.
  */
 
 export class LockDetails implements LockActivity {
