@@ -14,7 +14,7 @@ const closingMsMax = 10_000;
 interface Visit extends Linked<Visit> {
   /**
    * Undefined once it has closed. V8 frees the former entries of a busy map only in a full
-   * collection, and every HTTP request has a session.
+   * collection, and many HTTP requests have their own session.
    */
   session: Session<Connection> | undefined;
   isActive: boolean;

@@ -10,7 +10,7 @@ export class ConnectionClosedError extends Error {
 }
 
 /** Shared, because creating an error is slow. */
-const CLOSED = new ConnectionClosedError('the server closed the connection');
+export const CLOSED = new ConnectionClosedError('the server closed the connection');
 
 interface Request {
   readonly resolve: (reply: unknown) => void;
@@ -22,7 +22,14 @@ export interface ServerEnd {
   readonly session: {
     readonly authenticated: boolean;
     readonly account: { readonly name: ByteString };
+    readonly watchedKeys: readonly unknown[];
+    readonly transaction?: object | undefined;
   };
+  /**
+   * Prepares the session for the next request of its socket. Returns false if it is closing, or if
+   * the same login might now have another result.
+   */
+  resume(): boolean;
   allows(args: readonly ByteString[]): boolean;
   submit(args: ByteString[]): void;
   close(reason: 'closed by the client'): void;
@@ -55,27 +62,48 @@ export interface ConnectionOptions {
 }
 
 /**
- * A client connection within this process. Each HTTP request that runs commands has its own, so the
- * server authenticates, queues, limits and cancels these commands like those of any other client.
- * Nothing carries over to the next request on the same socket. Arguments and replies are lossless
- * text.
+ * A client connection within this process. Each HTTP request that runs commands has one to itself,
+ * so the server authenticates, queues, limits and cancels these commands like those of any other
+ * client. Arguments and replies are lossless text.
  */
 export class Connection implements ClientEnd {
   /** Resolves when the commands of `setup` have succeeded. */
-  readonly ready: Promise<unknown>;
+  ready: Promise<unknown>;
   onClose: (() => void) | undefined;
-  readonly #options: ConnectionOptions;
+  readonly #user: ConnectionOptions['user'];
+  readonly #onMessage: ConnectionOptions['onMessage'];
   readonly #requests: Request[] = [];
   /** Undefined once the connection has closed. */
   #server: ServerEnd | undefined;
   #failure: Error = CLOSED;
   #isReady = false;
+  /** The calls that haven't returned. */
+  #callCount = 0;
 
   constructor(options: ConnectionOptions) {
-    this.#options = options;
+    // The other options refer to the first request, which must not stay in memory.
+    this.#user = options.user;
+    this.#onMessage = options.onMessage;
     this.#server = options.accept(this);
-    this.ready = this.#setUp();
+    this.ready = this.#setUp(options.setup, options.onLogin);
     this.ready.catch(() => {});
+  }
+
+  /** Whether it is logged in, and the last request has left nothing that the next would notice. */
+  get isClean(): boolean {
+    const session = this.#server?.session;
+    if (session === undefined || !this.#isReady || this.#callCount > 0) return false;
+    const { authenticated, watchedKeys, transaction } = session;
+    return authenticated && watchedKeys.length === 0 && transaction === undefined;
+  }
+
+  /** Begins another request on a clean connection. Returns false if it needs a new one. */
+  resume(onLogin: () => void): boolean {
+    if (this.#server?.resume() !== true) return false;
+    this.#isReady = false;
+    this.ready = this.#setUp([], onLogin);
+    if (!this.#isReady) this.ready.catch(() => {});
+    return true;
   }
 
   /**
@@ -85,12 +113,16 @@ export class Connection implements ClientEnd {
    * @throws ConnectionClosedError
    */
   async call(...args: readonly (string | number)[]): Promise<unknown> {
-    if (!this.#isReady) await this.ready;
+    this.#callCount += 1;
     try {
+      if (!this.#isReady) await this.ready;
       return await this.#send(args);
     } catch (failure) {
+      if (!this.#isReady) throw failure;
       const send = (question: typeof args) => this.#send(question);
-      throw await withDeniedNames(failure, args, { user: this.#options.user, send });
+      throw await withDeniedNames(failure, args, { user: this.#user, send });
+    } finally {
+      this.#callCount -= 1;
     }
   }
 
@@ -110,7 +142,7 @@ export class Connection implements ClientEnd {
   }
 
   receive(text: ByteString): void {
-    const { onMessage } = this.#options;
+    const onMessage = this.#onMessage;
     for (const reply of parseReplies(text)) {
       if (reply instanceof Error) {
         const failure = replyErrorOf(reply.message);
@@ -132,9 +164,12 @@ export class Connection implements ClientEnd {
     this.onClose?.();
   }
 
-  async #setUp(): Promise<void> {
-    for (const command of this.#options.setup) await this.#send(command);
-    this.#options.onLogin?.();
+  async #setUp(
+    setup: ConnectionOptions['setup'],
+    onLogin: (() => void) | undefined,
+  ): Promise<void> {
+    for (const command of setup) await this.#send(command);
+    onLogin?.();
     this.#isReady = true;
   }
 

@@ -27,20 +27,26 @@ export function addUserRoute(app: App): void {
   app.openapi(user, async (c) => respond(c, { name: (await c.var.getUser()).name }, 200));
 }
 
-/**
- * Opens a connection with the credentials and the database of the request. It closes if the client
- * disconnects, unless the request is a release: that must still run, or its lock would stay.
- */
-export function connect(
+type Listeners = Pick<ConnectionOptions, 'onLogin' | 'onMessage'>;
+
+/** Opens a connection for this request alone. */
+export function connect(c: Context<Env>, backend: Backend, listeners: Listeners = {}): Connection {
+  const connection = logIn(c, backend, listeners);
+  closeWithClient(c, () => connection.close());
+  return connection;
+}
+
+/** Opens a connection with the credentials and the database of the request. */
+export function logIn(
   { env, req }: Context<Env>,
   backend: Backend,
-  { onLogin, onMessage }: Pick<ConnectionOptions, 'onLogin' | 'onMessage'> = {},
+  { onLogin, onMessage }: Listeners,
 ): Connection {
   const credentials = credentialsOf(req.header('authorization'));
   const db = req.query('db');
   // Over TLS, the server may take the user from the client's certificate.
   const anonymousUser = 'encrypted' in env.incoming.socket ? undefined : 'default';
-  const connection = new Connection({
+  return new Connection({
     accept: (client) => backend.connect(client, env.incoming.socket),
     setup: [
       ...(credentials === undefined ? [] : [['AUTH', ...credentials]]),
@@ -50,11 +56,17 @@ export function connect(
     onLogin,
     onMessage,
   });
-  if (req.method === 'DELETE') return connection;
+}
+
+/**
+ * Calls `close` after the response, or when the client disconnects. A release is exempt: it must
+ * still run, or its lock would stay.
+ */
+export function closeWithClient({ env, req }: Context<Env>, close: () => void): void {
+  if (req.method === 'DELETE') return;
   // `req.raw.signal` reports the same event, but an `AbortSignal` is slow to create.
-  env.outgoing.on('close', () => connection.close());
-  if (env.incoming.socket.destroyed) connection.close();
-  return connection;
+  env.outgoing.on('close', close);
+  if (env.incoming.socket.destroyed) close();
 }
 
 /**

@@ -139,7 +139,7 @@ export class HttpPort {
     }
     for (const handshakes of this.#handshakes) handshakes.onNext = () => turn.noteAdmission();
     this.#backend = {
-      connect: (client, socket) => listener.connect(client, socket, earliestMs.get(socket)),
+      connect: (client, socket) => listener.connect(client, socket, () => earliestMs.get(socket)),
       isOpen: () => listener.isOpen,
       clockCorrectionMs: () => sources.cluster().clockCorrectionMs?.() ?? 0,
       onBusy: ({ remoteAddress = '', remotePort }, request) =>

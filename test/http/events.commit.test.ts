@@ -43,11 +43,9 @@ async function* readEvents(
 
 test('HEAD starts no stream', async () => {
   expect((await http.ask('HEAD', '/v1/events')).status).toBe(200);
-  expect(
-    String(await client.send('CLIENT', 'LIST'))
-      .trim()
-      .split('\n'),
-  ).toHaveLength(1);
+  // The socket keeps the session that has checked the login.
+  const commands = String(await client.send('CLIENT', 'LIST')).match(/(?<= cmd=)\S+/g);
+  expect(commands?.sort()).toEqual(['client|list', 'ping']);
 });
 
 test('events of matching locks are streamed as they happen', async () => {

@@ -23,7 +23,8 @@ beforeEach(async () => {
     connect: (client) => {
       commands.push(client);
       return {
-        session: { authenticated: true, account: { name: 'default' } },
+        session: { authenticated: true, account: { name: 'default' }, watchedKeys: [] },
+        resume: () => true,
         allows: () => true,
         submit: () => reply !== undefined && client.receive(reply),
         close: () => commands.splice(commands.indexOf(client), 1),
@@ -97,6 +98,17 @@ test('clients that wait leave room for health checks', async () => {
   await vi.waitFor(() => expect(commands).toHaveLength(9));
   reply = '$-1\r\n';
   expect(await statusOf('/v1/locks/a')).toBe('404');
+});
+
+test('a request with a kept session counts towards the limit too', async () => {
+  reply = '$-1\r\n';
+  const socket = await open('/v1/locks/a');
+  await once(socket, 'data');
+  reply = undefined;
+  for (let count = 0; count < 10; count += 1) await open('/v1/locks/a');
+  await vi.waitFor(() => expect(commands).toHaveLength(11));
+  socket.write('GET /v1/locks/a HTTP/1.1\r\nHost: localhost\r\n\r\n');
+  expect(String(await once(socket, 'data'))).toContain('HTTP/1.1 503 ');
 });
 
 test('requests that wait for the reply to their login leave room for others', async () => {

@@ -104,7 +104,8 @@ test.each(['\xff\x00', 'base64:not base64'])(
 test('after a change of leader, every request has the type 101', async () => {
   const backend: Backend = {
     connect: (client) => ({
-      session: { authenticated: true, account: { name: 'default' } },
+      session: { authenticated: true, account: { name: 'default' }, watchedKeys: [] },
+      resume: () => true,
       allows: () => true,
       submit: () => client.receive('-UNCERTAIN the leader was lost\r\n'),
       close: () => {},

@@ -88,7 +88,6 @@ export function sightHolders(own: OwnConnections, args: readonly ByteString[]): 
   const byAddress = new Map<string, SessionPort>();
   const nameCounts = new Map<ByteString, number>();
   for (const session of own.sessions) {
-    if (session.isInternal) continue;
     byAddress.set(session.peerAddress, session);
     if (session.name === '') continue;
     const id = idOfName(session.peerAddress, session.name);
@@ -112,6 +111,8 @@ function stateOf(
   session: SessionPort | undefined,
   grantedAtMs: number,
 ): readonly [(typeof states)[number], number] {
+  // An open socket of a proxy says nothing about an HTTP client.
+  if (session?.isInternal === true) return ['http', 0];
   // A connection that is younger than the lease has only got the same port.
   if (session !== undefined && session.acceptedMs <= grantedAtMs + slackMs) {
     return ['open', own.wallMs - session.lastActiveAtMs];

@@ -86,6 +86,7 @@ const klock: Command = {
     ASYNC,
     ...QUEUE,
     { ...word('GET'), optional: true },
+    { ...word('WITHREPEAT'), optional: true },
     { ...word('SESSION'), optional: true },
     { ...word('HEARTBEAT'), optional: true },
     EPHEMERAL,
@@ -129,7 +130,11 @@ const klock: Command = {
     if (lease !== undefined) {
       const hold = findHold(lease, owner);
       if (hold !== undefined && mode !== modeOf(lease)) return OTHER_MODE;
-      if (hold !== undefined) return integer(renew(context, lease, { owner, hold, expiresAtMs }));
+      if (hold !== undefined) {
+        // The lease may also come from this request's earlier attempt, or from during its wait.
+        const isRepeat = options.wantsRepeat && !context.hasWaited && !keyspace.isOwnGrant(hold);
+        return grantReply(options, renew(context, lease, { owner, hold, expiresAtMs }), isRepeat);
+      }
       if (!hasRoom(lease, options) || isOvertaking(context, key, options)) {
         // A client that waits gets the holder at the end; see `endReply`.
         if (mayWait(context, options)) return NULL;
@@ -140,12 +145,17 @@ const klock: Command = {
       if (bytes > limits.collectionBytesMax) return OWNERS_TOO_LONG;
     } else if (mayWait(context, options) && context.isPollersTurn(db, key)) return NULL;
     const untilMs = beginGrant(context, options, owner, expiresAtMs);
-    if (mode === 'exclusive') return integer(keyspace.lock(db, key, owner, untilMs).token);
+    if (mode === 'exclusive')
+      return grantReply(options, keyspace.lock(db, key, owner, untilMs).token);
     const token = keyspace.join(db, key, owner, untilMs, mode);
     if (mode === 'limit') keyspace.history.noteLimit({ db, key, token }, options.limit);
-    return integer(token);
+    return grantReply(options, token);
   },
 };
+
+function grantReply({ wantsRepeat }: LockOptions, token: Token, isRepeat = false): Reply {
+  return wantsRepeat ? array([integer(token), integer(Number(isRepeat))]) : integer(token);
+}
 
 function isNested({ within }: KeyContext): boolean {
   return within === 'script' || within === 'transaction';
@@ -245,6 +255,8 @@ interface LockOptions extends WaitOptions {
   readonly isSession: boolean;
   /** `GET`: if the lock is taken, the reply describes its holder. */
   readonly wantsHolder: boolean;
+  /** `WITHREPEAT`: the token is followed by whether the owner already held the lock. */
+  readonly wantsRepeat: boolean;
   /** `EPHEMERAL`: the reply doesn't wait for the disks. */
   readonly isEphemeral: boolean;
 }
@@ -258,6 +270,7 @@ const NO_OPTIONS: LockOptions = {
   limit: 1,
   isSession: false,
   wantsHolder: false,
+  wantsRepeat: false,
   isEphemeral: false,
 };
 
@@ -282,6 +295,9 @@ function parseOptions(args: readonly ByteString[], firstAt = 4): LockOptions | E
         break;
       case 'GET':
         options.wantsHolder = true;
+        break;
+      case 'WITHREPEAT':
+        options.wantsRepeat = true;
         break;
       case 'EPHEMERAL':
         options.isEphemeral = true;
@@ -328,12 +344,17 @@ function parseOptions(args: readonly ByteString[], firstAt = 4): LockOptions | E
 }
 
 function findConflict(options: LockOptions, hasWait: boolean): ErrorReply | undefined {
+  // With these options, the client's node or the queue reads the token from the reply.
+  const needsToken = options.isSession || options.ticket !== undefined || options.asyncAt > 0;
+  if (options.wantsRepeat && needsToken) return REPEAT_CONFLICT;
   const needsConnection = options.isSession || options.wantsHolder;
   if (options.ticket !== undefined && (hasWait || needsConnection)) return QUEUE_CONFLICT;
   if (options.asyncAt === 0) return undefined;
   if (!hasWait) return ASYNC_WITHOUT_WAIT;
   return needsConnection ? ASYNC_CONFLICT : undefined;
 }
+
+const REPEAT_CONFLICT = error("ERR WITHREPEAT can't be combined with SESSION, QUEUE or ASYNC");
 
 const QUEUE_CONFLICT = error("ERR QUEUE can't be combined with WAIT, SESSION or GET");
 

@@ -38,7 +38,7 @@ export class DoctorRounds<Context extends DoctorContext> {
 
   noteClosed(session: SessionPort, { nowMs, wallMs }: Moment): void {
     const { peerAddress, connectedAtMs, acceptedMs, isInternal } = session;
-    // The session of an HTTP request ends with the request, even if its client stays connected.
+    // An HTTP client needs no connection to keep its lock.
     if (isInternal) return this.#httpClients.set(peerAddress, true, 1);
     const times = { openedAtMs: Math.floor(connectedAtMs), closedAtMs: Math.floor(wallMs) };
     this.#closings.set(peerAddress, { kind: 'closed', acceptedMs, closedMs: nowMs, ...times }, 1);
@@ -64,7 +64,9 @@ export class DoctorRounds<Context extends DoctorContext> {
       const { server, partition } = context;
       const sightings = new Map<string, Sighting>();
       for (const address of this.#review(context)) {
-        open ??= new Set(Array.from(server.sessions.all(), ({ peerAddress }) => peerAddress));
+        open ??= new Set(
+          [...server.sessions.all()].flatMap((each) => (each.isInternal ? [] : each.peerAddress)),
+        );
         const last = this.#closings.find(address) ?? { kind: 'absent' };
         sightings.set(address, open.has(address) ? { kind: 'open' } : last);
       }

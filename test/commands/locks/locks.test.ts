@@ -116,6 +116,21 @@ describe('KLOCK', () => {
     expect(text(partition.runLine('KGET a'))).toContain('me');
   });
 
+  test.each(['', ' SHARED', ' LIMIT 1'])('with WITHREPEAT%s reports a repetition', (mode) => {
+    const partition = onePartition();
+    const lock = () => text(partition.runLine(`KLOCK a me 1000 withrepeat${mode}`));
+    expect([lock(), lock()]).toEqual(['*2 :1 :0', '*2 :1 :1']);
+    expect(text(partition.runLine('KLOCK a you 1000 WITHREPEAT'))).toBe('$-1');
+    partition.advanceClock(2_000);
+    expect(lock()).toBe('*2 :2 :0');
+  });
+
+  test.each(['SESSION', 'QUEUE 0', 'WAIT 1 ASYNC 1'])('refuses WITHREPEAT with %s', (option) => {
+    const partition = onePartition();
+    expect(text(partition.runLine(`KLOCK a me 9000 WITHREPEAT ${option}`))).toContain('combined');
+    expect(text(partition.runLine('EXISTS a'))).toBe(':0');
+  });
+
   test('accepts the option WAIT in any case', () => {
     const partition = onePartition();
     expect(text(partition.runLine('KLOCK a me 1000 wait 0'))).toBe(':1');
