@@ -101,7 +101,7 @@ function compile(folder: string): string {
   const goal = ['dependency:build-classpath', `-Dmdep.outputFile=${file}`];
   execFileSync('mvn', ['-B', '-q', '-f', 'test/bench/java', ...goal], options);
   const libraries = readFileSync(file, 'utf8').trim();
-  const patterns = ['clients/java/src/main/java/fencepost/*.java', 'test/bench/java/*.java'];
+  const patterns = ['clients/java/src/main/java/fencepost/*.java', 'test/bench/java/bench/*.java'];
   const sources = globSync(patterns, { cwd: options.cwd });
   execFileSync('javac', ['-cp', libraries, '-d', folder, ...sources], options);
   return `${folder}:${libraries}`;
@@ -110,7 +110,7 @@ function compile(folder: string): string {
 /** The application exits when its input ends, so it can't outlive this process. */
 function startApplication(name: string, classPath: string, args: readonly string[]) {
   const flags = ['-Dorg.slf4j.simpleLogger.defaultLogLevel=error', '-cp', classPath];
-  const child = spawn('java', [...flags, 'Application', ...args], {
+  const child = spawn('java', [...flags, 'bench.Application', ...args], {
     stdio: ['pipe', 'pipe', 'inherit'],
   });
   // The end of its output reports an application that has exited.

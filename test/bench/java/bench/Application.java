@@ -1,3 +1,5 @@
+package bench;
+
 import com.sun.management.OperatingSystemMXBean;
 import fencepost.LockOptions;
 import fencepost.Locks;
