@@ -19,7 +19,7 @@ export const minimumKeptCount = limits.httpSpareConnectionCount + limits.httpReq
  * logged in, because the reply to a wrong password is delayed.
  */
 export class Admission {
-  readonly #counts: Record<RequestKind, number> = { command: 0, waiter: 0, stream: 0 };
+  #counts: Record<RequestKind, number> = { command: 0, waiter: 0, stream: 0 };
   readonly #keepConnections: KeepConnections;
 
   constructor(keepConnections: KeepConnections) {
@@ -29,13 +29,13 @@ export class Admission {
   /** Counts the request as this kind from now on. Returns false if there is no room. */
   admit(request: IncomingMessage, kind: RequestKind): boolean {
     if (this.#counts[kind] >= countsMax[kind]) return false;
-    const counts = { ...this.#counts, [kind]: this.#counts[kind] + 1 };
+    const counts = { ...this.#counts };
+    counts[kind] += 1;
     const former = admitted.get(request);
     if (former !== undefined) counts[former] -= 1;
     if (!this.#keepConnections(neededCount(counts))) return false;
-    if (former !== undefined) this.#counts[former] -= 1;
     admitted.set(request, kind);
-    this.#counts[kind] += 1;
+    this.#counts = counts;
     return true;
   }
 

@@ -27,11 +27,19 @@ export function refuseOtherSites({ req, env }: Context<Env>): void {
  * @throws Problem
  */
 export function refuseOtherHosts({ req }: Context<Env>): void {
-  const { hostname } = new URL(req.url);
-  if (ownHost.test(hostname)) return;
+  // Parsing a URL is slow, and nearly all requests name the same host.
+  if (req.url.startsWith(acceptedStart)) return;
+  const { hostname, origin } = new URL(req.url);
+  if (ownHost.test(hostname)) {
+    acceptedStart = `${origin}/`;
+    return;
+  }
   const advice = 'use the IP address of the server, or set a password (requirepass)';
   throw new Problem(421, `without a password, the host '${hostname}' is refused; ${advice}`);
 }
+
+/** The start of the last accepted URL. Its slash ends the host name. */
+let acceptedStart = 'http://localhost/';
 
 /** IP addresses, names without a dot, and domains that can't be registered. */
 const ownHost = /^([0-9.]+|\[.+\]|[^.]+|.+\.(home\.arpa|internal|lan|local|localhost|svc|test))$/;

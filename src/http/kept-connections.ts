@@ -3,6 +3,7 @@ import type { Socket } from 'node:net';
 import type { Context } from 'hono';
 import type { Connection } from './connection.ts';
 import { closeWithClient, logIn } from './login.ts';
+import { findQuery } from './names.ts';
 import type { Backend, Env } from './types.ts';
 
 /*
@@ -41,7 +42,7 @@ const slots = new WeakMap<Socket, Slot>();
 export function borrowConnection(c: Context<Env>, backend: Backend, onLogin: () => void): Loan {
   const { socket } = c.env.incoming;
   const slot = slots.getOrInsertComputed(socket, addSlot);
-  const login = { backend, authorization: c.req.header('authorization'), db: c.req.query('db') };
+  const login = { backend, authorization: c.req.header('authorization'), db: findQuery(c, 'db') };
   const { kept } = slot;
   slot.kept = undefined;
   const isReused =

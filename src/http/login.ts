@@ -4,6 +4,7 @@ import { decodeText, isBinary } from '../base/lossless-text.ts';
 import { findLoginUser } from '../client/connection/denials.ts';
 import { Connection, type ConnectionOptions } from './connection.ts';
 import { checkFields } from './fields.ts';
+import { findQuery } from './names.ts';
 import { Problem, problemOf, respond } from './problem.ts';
 import { exactBytes, json, query } from './schemas.ts';
 import type { App, Backend, Env } from './types.ts';
@@ -38,12 +39,13 @@ export function connect(c: Context<Env>, backend: Backend, listeners: Listeners 
 
 /** Opens a connection with the credentials and the database of the request. */
 export function logIn(
-  { env, req }: Context<Env>,
+  c: Context<Env>,
   backend: Backend,
   { onLogin, onMessage }: Listeners,
 ): Connection {
+  const { env, req } = c;
   const credentials = credentialsOf(req.header('authorization'));
-  const db = req.query('db');
+  const db = findQuery(c, 'db');
   // Over TLS, the server may take the user from the client's certificate.
   const anonymousUser = 'encrypted' in env.incoming.socket ? undefined : 'default';
   return new Connection({

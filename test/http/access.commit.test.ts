@@ -92,6 +92,8 @@ test('without a password, host names that a web site can have are refused', asyn
   expect(await statusOf(open, 'attacker.example.com:8379')).toBe(421);
   expect(await statusOf(open, '127.0.0.1.example.com')).toBe(421);
   expect(await statusOf(open, 'localhost:8379')).toBe(200);
+  expect(await statusOf(open, 'localhost')).toBe(200);
+  expect(await statusOf(open, 'localhost.example.com')).toBe(421);
   expect(await statusOf(open, '[::1]:8379')).toBe(200);
   expect(await statusOf(open, 'fencepost-0.fencepost.default.svc.cluster.local')).toBe(200);
   expect(await statusOf(locked, 'locks.example.com')).toBe(401);
