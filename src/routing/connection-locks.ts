@@ -173,9 +173,7 @@ export class ConnectionLocks {
       this.#bySession.get(session)?.get(name);
     const askedMs = parseInteger(work.args[3] ?? '');
     if (lock === undefined || typeof askedMs !== 'number' || askedMs <= 0) return undefined;
-    // A leader of 0.10.0 would shorten the lease, which could then expire before it is extended.
-    const args = work.args.with(3, `${Math.max(askedMs, ttlMsOf(lock))}`);
-    const request = new Request({ ...work, args, requestId: lock.work.requestId }, command);
+    const request = new Request({ ...work, requestId: lock.work.requestId }, command);
     return request.addStep((reply, next) => {
       // The node's time is that of its last tick.
       const untilMs = this.#nowMs + timing.tickMs + askedMs;
