@@ -260,7 +260,7 @@ describe('the package', () => {
       'fuzz',
       'harness',
       'mutants',
-      'release',
+      'nightly',
       'sim',
     ];
     const own = ['tidy', 'faults', 'system', 'comparison', 'operator', 'deploy', ...programs];

@@ -13,7 +13,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        # test/release/levels.commit.test.ts compares this list with the stages of `npm run test:nightly`.
+        # test/nightly/levels.commit.test.ts compares this list with the stages of `npm run test:nightly`.
         stage:
           - tests
           - slow

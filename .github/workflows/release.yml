@@ -13,7 +13,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        # The stages of `npm run test:release`. Run the searches before you push the tag.
+        # The fixed stages of `npm run test:nightly`. Run the searches before you push the tag.
         stage: [tests, slow, compat, budget, fixed-sim, mutants]
     uses: ./.github/workflows/stage.yml
     with:

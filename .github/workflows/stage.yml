@@ -1,4 +1,4 @@
-# Runs one stage of `npm run test:release` or `npm run test:search` for another workflow.
+# Runs one stage of `npm run test:nightly` for another workflow.
 name: stage
 
 on:

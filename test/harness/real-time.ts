@@ -2,7 +2,7 @@ import { expect } from 'vitest';
 
 /**
  * Whether tests assert upper bounds on real durations. A busy machine can exceed any such bound, so
- * only the stage `timing` of `npm run test:search` does. It runs every test file that loads this
+ * only the stage `timing` of `npm run test:nightly` does. It runs every test file that loads this
  * module, one at a time.
  */
 export const checksRealTime: boolean = process.env.FENCEPOST_REAL_TIME === '1';

@@ -22,7 +22,8 @@ import { temporaryFolder } from './temporary-folder.ts';
 /*
  * The samples have the records that 0.8.0 has introduced: `backup` is from a restored cluster, and
  * `replaced` is the data folder of an old node. 0.9.0 has added the job's clock to the record of a
- * hold. `started-over` and its backup have the additions of 0.11.0, which CONTRIBUTING.md lists.
+ * hold. `started-over` and its backup have the additions of 0.11.0, which the maintainers' page
+ * lists.
  * `DATA_FOLDER_WRITE=1` writes a missing sample of this version.
  */
 const versions = ['0.8.0', '0.9.0', '0.10.0', '0.11.0'];

@@ -13,7 +13,7 @@ const realClockFolders = [
   'system',
 ].map((name) => `test/${name}/`);
 
-/** Tests wait for events or use a virtual clock, but never sleep (CONTRIBUTING.md, Tests). */
+/** Tests wait for events or use a virtual clock, but never sleep (CONTRIBUTING.md, Rules). */
 export const noSleeps: Rule = (file) => {
   const usesRealClock = realClockFolders.some((folder) => file.path.startsWith(folder));
   if (usesRealClock || !file.path.startsWith('test/')) return [];

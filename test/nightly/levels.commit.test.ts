@@ -44,9 +44,11 @@ test('a search gives new seeds to every file of the stage tests that takes one',
 });
 
 test('files are reported if their stage is missing, or filters their tests', async () => {
-  expect(await filesMissedBy(stepsOf('tests'))).toContain('test/client/install.release.test.ts');
+  expect(await filesMissedBy(stepsOf('tests'))).toContain(
+    'test/client/install.slow.nightly.test.ts',
+  );
   expect(await filesMissedBy(stepsOf('slow'))).toEqual(
-    testFiles.filter((path) => !path.includes('.release.')),
+    testFiles.filter((path) => !path.includes('.slow.')),
   );
   for (const filter of ['--tags-filter=!nightly', '--testNamePattern=lock', '--shard=1/2']) {
     const command = ['npx', 'vitest', 'run', filter];

@@ -27,7 +27,7 @@ export interface StageOptions {
 
 const vitest = ['npx', 'vitest', 'run'];
 const compatConfig = '--config=compat/vitest.config.ts';
-/** All projects but `release`. Without a filter, the tests with the tag `nightly` run too. */
+/** All projects but `slow`. Without a filter, the tests with the tag `nightly` run too. */
 const projects = ['quick', 'commit', 'nightly'].map((name) => `--project=${name}`);
 
 /** The tests start thousands of processes, and the cache saves a quarter of each start. */
@@ -61,8 +61,8 @@ const gate: readonly Omit<Stage, 'isGate'>[] = [
   },
   {
     name: 'slow',
-    summary: 'the files named *.release.test.ts',
-    steps: () => [runTests('--project=release')],
+    summary: 'the files named *.slow.nightly.test.ts',
+    steps: () => [runTests('--project=slow')],
   },
   {
     name: 'compat',
@@ -187,5 +187,5 @@ export function findTimedTests(): readonly string[] {
 /** Returns the test files that read a variable of `thorough`. The others would only be repeated. */
 function findRandomTests(): readonly string[] {
   const files = findTestsThatLoad(Object.keys(thorough(1)).map((name) => new RegExp(name)));
-  return files.filter((file) => !file.endsWith('.release.test.ts')).sort();
+  return files.filter((file) => !file.endsWith('.slow.nightly.test.ts')).sort();
 }

@@ -76,10 +76,10 @@ test.skipIf(process.platform !== 'linux' || lacks('redis-cli') || lacks('namespa
     const inside = `nsenter -n -t ${await keepRunning(folder, network)}`;
 
     const outputs = new Map<string, string>();
-    let cwd = clone;
-    // site.release.test.ts runs `npm run docs`.
-    for (const step of stepsOf(readme).filter((each) => each !== 'npm run docs')) {
-      if (step.includes('/path/to/fencepost')) cwd = project;
+    // site.slow.nightly.test.ts runs `npm run docs`. The introduction only names commands.
+    const steps = stepsOf(readme.slice(readme.indexOf('## Quick start')));
+    for (const step of steps.filter((each) => each !== 'npm run docs')) {
+      const cwd = /\/path\/to\/fencepost|report\.mts/.test(step) ? project : clone;
       if (step.startsWith('npm install')) {
         await shell(cwd, step.replace('/path/to/fencepost', clone), variables);
       } else if (/^(npm start|fencepost (dev|serve))/.test(step)) {
@@ -96,6 +96,6 @@ test.skipIf(process.platform !== 'linux' || lacks('redis-cli') || lacks('namespa
       if (step.startsWith('redis-cli')) expect(outputs.get(step), step).toMatch(/^(OK|\d*)\n$/);
     }
     expect(outputs.get('npm test')).toContain('1 passed');
-    expect(outputs.get('node report.mjs')).toMatch(/^token \d+\n$/);
+    expect(outputs.get('node report.mts')).toMatch(/^token \d+\n$/);
   },
 );

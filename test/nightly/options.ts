@@ -16,9 +16,9 @@ const listOf = (some: readonly Stage[]): string =>
 
 export const usage = `usage: npm run test:nightly -- [stage ...] [options]
 Runs the named stages in turn, or else all of them.
-npm run test:release (--gate) runs the stages with fixed seeds and versions:
+--gate runs the stages with fixed seeds and versions:
 ${listOf(gate)}
-npm run test:search (--search) runs those that can fail on a commit that has passed before:
+--search runs those that can fail on a commit that has passed before:
 ${listOf(searches)}
 Options:
   --minutes M    scales the searches, except timing; some have a minimum length (1)

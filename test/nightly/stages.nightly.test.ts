@@ -43,7 +43,7 @@ test("the workflows that run the budget pin Node.js, in the Dockerfile's major v
 test('the stage timing finds the tests that bound real durations', () => {
   expect(findTimedTests()).toContain('test/system/faults/failover.commit.test.ts');
   expect(findTimedTests()).toContain('test/system/upgrades/upgrade.nightly.test.ts');
-  expect(findTimedTests()).not.toContain('test/release/release.nightly.test.ts');
+  expect(findTimedTests()).not.toContain('test/nightly/stages.nightly.test.ts');
 });
 
 test('the stage timing also enforces the bounds of the client libraries', () => {
