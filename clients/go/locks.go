@@ -24,7 +24,7 @@ import (
 )
 
 // Version is the release of Fencepost that this package belongs to.
-const Version = "0.11.0"
+const Version = "0.12.0"
 
 // Locks takes locks through one client. Create one for your program, and share it among all
 // goroutines.

@@ -4,7 +4,7 @@
   <!-- The group is under a reserved domain, so that no stranger can publish this package. -->
   <groupId>example.fencepost</groupId>
   <artifactId>fencepost</artifactId>
-  <version>0.11.0</version>
+  <version>0.12.0</version>
   <name>Fencepost for Java</name>
   <description>Takes Fencepost's locks through the application's Jedis client.</description>
   <licenses>

@@ -3,7 +3,7 @@ module fencepost.example/driver
 go 1.27
 
 require (
-	fencepost.example/fencepost v0.11.0
+	fencepost.example/fencepost v0.12.0
 	github.com/bsm/redislock v0.10.0
 	github.com/redis/go-redis/v9 v9.24.1
 )
