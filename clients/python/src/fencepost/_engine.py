@@ -21,7 +21,7 @@ from enum import IntEnum
 from functools import partial
 from heapq import heappop, heappush
 from itertools import count
-from typing import Any, Protocol
+from typing import Any, NoReturn, Protocol
 
 from fencepost._errors import LockOutageError, LockRefusedError, describe_silence, is_temporary
 
@@ -167,6 +167,10 @@ class Engine(ABC):
 
     def tick(self) -> None:
         self._alarm_at, time = math.inf, now()
+        for copies in self._in_flight:
+            # The library may wait for a frozen node for ever.
+            while copies and copies[oldest := next(iter(copies))] + OUTAGE_SECONDS <= time:
+                del copies[oldest]
         while self._timers and self._timers[0][0] <= time:
             wake_at, _, routine = heappop(self._timers)
             if wake_at == routine.wake_at:
@@ -190,9 +194,11 @@ class Engine(ABC):
                 # A command that waits for a connection while others get replies is in no outage.
                 if not pending[-1].is_sent:
                     until = max(until, self._heard_at + OUTAGE_SECONDS)
+                wake_at = until
                 for command in pending:
                     self._advance(command, time, until)
-                yield (wake_at := min(until, *(each.due_at for each in pending)))
+                    wake_at = min(wake_at, command.due_at)
+                yield wake_at
                 # A pause of this process is no outage either.
                 if now() > wake_at + 1 and not was_paused:
                     was_paused, until = True, max(until, now() + OUTAGE_SECONDS)
@@ -219,20 +225,13 @@ class Engine(ABC):
             heappush(self._timers, (wake_at, next(self._ids), routine))
 
     def _advance(self, command: Command, time: float, until: float) -> None:
-        failure, subject = command.failure, f"{command.words[0]} for the lock {command.key!r}"
-        if time >= until and self._login_failure:
-            command.is_refused, failure = True, self._login_failure
-        if command.is_refused:
-            raise LockRefusedError(f"{subject} was refused: {failure}") from failure
-        if time >= until:
-            raise LockOutageError(
-                f"{subject} got no reply: {describe_silence(failure)}"
-            ) from failure
+        if command.is_refused or time >= until:
+            self._fail(command, is_overdue=time >= until)
         if time >= command.due_at:
             # Thousands of places may wait for a connection, and `_send` sets their next timer.
             is_idle = command.rank is Rank.PLACE and not command.is_sent
             command.due_at = time + (2 if is_idle else _COPY_SECONDS)
-            copy_count = sum(time < each + OUTAGE_SECONDS for each in command.copies)
+            copy_count = len([each for each in command.copies if time < each + OUTAGE_SECONDS])
             if command.failure and not copy_count:  # It has already waited for its turn.
                 command.is_queued = True
                 self._queues[command.rank].appendleft(command)
@@ -242,6 +241,14 @@ class Engine(ABC):
             if copy_count and time >= max(self._login_due_at, self._heard_at + _COPY_SECONDS):
                 self._login_due_at = time + OUTAGE_SECONDS
                 self._try_login(command.routine)
+
+    def _fail(self, command: Command, *, is_overdue: bool) -> NoReturn:
+        failure, subject = command.failure, f"{command.words[0]} for the lock {command.key!r}"
+        if is_overdue and self._login_failure:
+            command.is_refused, failure = True, self._login_failure
+        if command.is_refused:
+            raise LockRefusedError(f"{subject} was refused: {failure}") from failure
+        raise LockOutageError(f"{subject} got no reply: {describe_silence(failure)}") from failure
 
     def _try_login(self, routine: Routine) -> None:
         """By default, redis-py repeats a refused login for so long that it looks like an outage."""
@@ -266,23 +273,19 @@ class Engine(ABC):
 
     def _dispatch(self) -> None:
         """Gives free connections to queued commands. Acquisitions get at most half of them."""
-        if not any(self._queues):
-            return
-        time = now()
-        for copies in self._in_flight:
-            # The library may wait for a frozen node for ever.
-            while copies and copies[oldest := next(iter(copies))] + OUTAGE_SECONDS <= time:
-                del copies[oldest]
-        limits = (self._connections_max, self._window, min(self._window, self._connections_max / 2))
-        for rank, queue in enumerate(self._queues):
-            copies, limit = self._in_flight[min(rank, Rank.OTHER)], limits[min(rank, Rank.OTHER)]
-            while queue and len(copies) < max(1, int(limit)) and self._has_free_connection():
+        for queue in filter(None, self._queues):
+            while queue and self._has_room(queue[0].rank):
                 command = queue.popleft()
                 if command.is_queued and not (command.is_abandoned or command.is_answered):
                     self._send(command)
 
-    def _has_free_connection(self) -> bool:
-        return sum(map(len, self._in_flight)) < self._connections_max
+    def _has_room(self, rank: Rank) -> bool:
+        extensions, releases, others = map(len, self._in_flight)
+        if extensions + releases + others >= self._connections_max:
+            return False
+        if rank >= Rank.OTHER:
+            return not others or others + 1 <= min(self._window, self._connections_max / 2)
+        return rank is Rank.EXTENSION or releases + 1 <= self._window
 
     def _send(self, command: Command) -> None:
         copy_id, sent_at = next(self._ids), now()

@@ -209,10 +209,20 @@ class _LoopEngine(Engine):
     def is_current(self) -> bool:
         return self.is_ours and self._loop is asyncio.get_running_loop()
 
+    @property
+    def _is_in_task(self) -> bool:
+        try:
+            task = asyncio.current_task()
+        except RuntimeError:  # This thread has no loop.
+            return False
+        return task is not None and task.get_loop() is self._loop
+
     def post(self, action: Callable[[], object]) -> None:
         with suppress(RuntimeError):  # The loop is closed.
             if self.is_ours:
-                self._loop.call_soon_threadsafe(self.handle, action, context=self._context)
+                # A task's loop is awake, which saves the system calls that wake it.
+                call = self._loop.call_soon if self._is_in_task else self._loop.call_soon_threadsafe
+                call(self.handle, action, context=self._context)
 
     def perform(self, routine: Routine, operation: Callable[[], Any], callback: Callback) -> None:
         async def run() -> Any:
