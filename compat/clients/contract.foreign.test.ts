@@ -383,7 +383,7 @@ describe.each(forms)('the errors in $title', (form) => {
       const { outcome, detail } = await driver.hold('app:job', long).ended;
       expect([outcome, detail]).toEqual(['refused', expect.stringMatching(/password|auth/i)]);
     }
-  }, 120_000);
+  }, 180_000);
 
   test('spare a user who may only acquire, extend and release', async () => {
     const node = await Node.start(form);

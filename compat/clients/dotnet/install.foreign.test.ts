@@ -1,5 +1,4 @@
 import {
-  copyFileSync,
   cpSync,
   mkdirSync,
   mkdtempSync,
@@ -13,9 +12,7 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { describe, expect, onTestFinished, test } from 'vitest';
 import { askOnce } from '../../../test/harness/connection.ts';
-import { reservePorts } from '../../../test/harness/free-port.ts';
-import { NodeGroup } from '../../../test/harness/node-group.ts';
-import { Access } from '../access.ts';
+import { startGuideCluster } from '../guide.ts';
 import { run } from '../run.ts';
 import { inTurn, prepare } from './form.ts';
 
@@ -132,23 +129,10 @@ function createProject() {
 
 /** Kills the first of three nodes with TLS, and writes the files that the guide's code reads. */
 async function startCluster(folder: string, clusterEnabled: string) {
-  const access = new Access();
-  const tlsPorts = new Map<number, number>();
-  const group = await NodeGroup.choose({
-    partitionCount: 1,
-    args: [...access.args, '--cluster-enabled', clusterEnabled],
-    flagsOf: (port) => ['--tls-port', `${tlsPorts.get(port)}`],
-  });
-  onTestFinished(async () => {
-    await group.stop();
-    access.authority.remove();
-  });
-  for (const id of group.ids) tlsPorts.set(group.sparePortOf(id), await reservePorts(1));
-  await group.startAll();
-  await group.leaders();
+  const args = ['--cluster-enabled', clusterEnabled];
+  const { group, files, withAddresses } = await startGuideCluster(args);
   await group.end(1, 'SIGKILL');
   await expect.poll(() => group.ask(2, 'DBSIZE')).toBe(0);
-  copyFileSync(access.login.ca, join(folder, 'ca.crt'));
-  writeFileSync(join(folder, 'app.password'), `${access.login.password}\n`);
-  return { group, nodes: [...tlsPorts.values()].map((port) => `127.0.0.1:${port}`).join(',') };
+  for (const [name, text] of Object.entries(files)) writeFileSync(join(folder, name), text);
+  return { group, nodes: withAddresses('10.0.0.1:7379,10.0.0.2:7379,10.0.0.3:7379') };
 }

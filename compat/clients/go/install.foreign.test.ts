@@ -1,13 +1,11 @@
 import fs from 'node:fs';
 import { tmpdir } from 'node:os';
 import { delimiter, join } from 'node:path';
-import { afterAll, beforeAll, describe, expect, onTestFinished, test } from 'vitest';
+import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 import { fencepostVersion } from '../../../src/telemetry/version.ts';
 import { askOnce } from '../../../test/harness/connection.ts';
-import { reservePorts } from '../../../test/harness/free-port.ts';
-import { NodeGroup } from '../../../test/harness/node-group.ts';
 import { withServer } from '../../harness/target.ts';
-import { Access } from '../access.ts';
+import { blocksOf, startGuideCluster } from '../guide.ts';
 import { run } from '../run.ts';
 import { pathOf, prepare } from './form.ts';
 
@@ -73,24 +71,8 @@ describe.skipIf(prepare().length === 0)('the package for Go', { timeout: 300_000
   });
 
   test('runs the examples of its guide on three nodes with TLS', async () => {
-    const [access, tlsPorts] = [new Access(), new Map<number, number>()];
-    onTestFinished(() => access.authority.remove());
-    const group = await NodeGroup.choose({
-      partitionCount: 1,
-      args: access.args,
-      flagsOf: (port) => ['--tls-port', `${tlsPorts.get(port)}`],
-    });
-    onTestFinished(() => group.stop());
-    for (const id of group.ids) tlsPorts.set(group.sparePortOf(id), await reservePorts(1));
-    const addressOf = (_: string, id: string) =>
-      `127.0.0.1:${tlsPorts.get(group.sparePortOf(Number(id)))}`;
-    const module = await install({
-      'main.go': programOfGuide().replace(/10\.0\.0\.(\d):7379/g, addressOf),
-      'ca.crt': fs.readFileSync(access.login.ca, 'utf8'),
-      'app.password': `${access.login.password}\n`,
-    });
-    await group.startAll();
-    await group.leaders();
+    const { group, files, withAddresses } = await startGuideCluster();
+    const module = await install({ 'main.go': withAddresses(programOfGuide()), ...files });
     const output = await run(['go', 'run', '.'], module);
     expect(output.replace(/^redis: .*\n/gm, '').replace(/\d{13,}/g, 'N')).toBe(
       `${'saving with N\n'.repeat(3)}the leader is 10.0.0.7:8080\n`,
@@ -121,9 +103,4 @@ function programOfGuide(): string {
       ${[hold, several, elect].join('if err != nil { return err }\n')}
       return err
     }`;
-}
-
-function blocksOf(path: string, language: string): readonly string[] {
-  const pattern = new RegExp(`^\`\`\`${language}\n(.*?)^\`\`\`$`, 'gms');
-  return [...fs.readFileSync(path, 'utf8').matchAll(pattern)].map(([, code = '']) => code);
 }

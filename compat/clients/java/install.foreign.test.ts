@@ -1,13 +1,11 @@
 import fs from 'node:fs';
 import { tmpdir } from 'node:os';
 import { delimiter, join } from 'node:path';
-import { afterAll, beforeAll, describe, expect, onTestFinished, test } from 'vitest';
+import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 import { fencepostVersion } from '../../../src/telemetry/version.ts';
 import { askOnce } from '../../../test/harness/connection.ts';
-import { reservePorts } from '../../../test/harness/free-port.ts';
-import { NodeGroup } from '../../../test/harness/node-group.ts';
 import { withServer } from '../../harness/target.ts';
-import { Access } from '../access.ts';
+import { blocksOf, startGuideCluster } from '../guide.ts';
 import { run } from '../run.ts';
 import { pathOf, prepare } from './form.ts';
 
@@ -69,23 +67,10 @@ describe.skipIf(prepare().length === 0)('the package for Java', { timeout: 600_0
   });
 
   test('runs the examples of its guide on three nodes with TLS', async () => {
-    const [access, tlsPorts] = [new Access(), new Map<number, number>()];
-    onTestFinished(() => access.authority.remove());
-    const group = await NodeGroup.choose({
-      partitionCount: 1,
-      args: access.args,
-      flagsOf: (port) => ['--tls-port', `${tlsPorts.get(port)}`],
-    });
-    onTestFinished(() => group.stop());
-    for (const id of group.ids) tlsPorts.set(group.sparePortOf(id), await reservePorts(1));
-    const addressOf = (_: string, id: string) =>
-      `127.0.0.1:${tlsPorts.get(group.sparePortOf(Number(id)))}`;
-    write('ca.crt', fs.readFileSync(access.login.ca, 'utf8'));
-    write('app.password', `${access.login.password}\n`);
+    const { group, files, withAddresses } = await startGuideCluster();
+    for (const [name, text] of Object.entries(files)) write(name, text);
     await shell(blocksOf(guide, 'sh').join(''));
-    await group.startAll();
-    await group.leaders();
-    const output = await launch(programOfGuide().replace(/10\.0\.0\.(\d):7379/g, addressOf));
+    const output = await launch(withAddresses(programOfGuide()));
     expect(output.replace(/^SLF4J.*\n/gm, '').replace(/\d{13,}|PT[\d.]+S/g, 'N')).toBe(
       [
         'saving with N\n'.repeat(3),
@@ -122,9 +107,4 @@ function programOfGuide(): string {
     void save(long token) { IO.println("saving with " + token); }
     void lead(Lease lease) throws Exception { var locks = shared; ${follow} }
     void announce(String leader) { IO.println("the leader is " + leader); shared.close(); }`;
-}
-
-function blocksOf(path: string, language: string): readonly string[] {
-  const pattern = new RegExp(`^\`\`\`${language}\n(.*?)^\`\`\`$`, 'gms');
-  return [...fs.readFileSync(path, 'utf8').matchAll(pattern)].map(([, code = '']) => code);
 }

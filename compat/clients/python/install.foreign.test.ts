@@ -5,6 +5,7 @@ import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 import { fencepostVersion } from '../../../src/telemetry/version.ts';
 import { askOnce } from '../../../test/harness/connection.ts';
 import { withServer } from '../../harness/target.ts';
+import { blocksOf } from '../guide.ts';
 import { run } from '../run.ts';
 import { packageFolder, pathOf, preparePython } from './form.ts';
 
@@ -14,8 +15,8 @@ import { packageFolder, pathOf, preparePython } from './form.ts';
  */
 
 const tools = preparePython() ?? '';
-const readme = blocksOf(join(packageFolder, 'README.md'));
-const guide = blocksOf(pathOf('../../../docs/use/python.md'));
+const readme = blocksOf(join(packageFolder, 'README.md'), 'python');
+const guide = blocksOf(pathOf('../../../docs/use/python.md'), 'python');
 
 describe.skipIf(tools === '')('the package for Python', { timeout: 300_000 }, () => {
   const folder = fs.mkdtempSync(join(tmpdir(), 'fencepost-python-'));
@@ -80,8 +81,3 @@ describe.skipIf(tools === '')('the package for Python', { timeout: 300_000 }, ()
     expect(output).toContain('1 passed');
   });
 });
-
-function blocksOf(path: string): readonly string[] {
-  const blocks = fs.readFileSync(path, 'utf8').matchAll(/^```python\n(.*?)^```$/gms);
-  return [...blocks].map(([, code = '']) => code);
-}
