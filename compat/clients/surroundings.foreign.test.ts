@@ -66,7 +66,7 @@ describe.each(forms)('a caller in $title', (form) => {
     },
   );
 
-  test('ends an endless wait if every token arrives too late to be trusted', async () => {
+  test('ends a long wait if every token arrives too late to be trusted', async () => {
     const node = await Node.start(form);
     let delayMs = 0;
     const link = await startRelay(node, (client, server) => {
@@ -76,7 +76,7 @@ describe.each(forms)('a caller in $title', (form) => {
     const driver = await node.open({ ports: [link.port] });
     expect(await runJob(driver)).toBe('ok');
     delayMs = 450;
-    const caller = driver.elect('app:job', { ttlMs: 480 });
+    const caller = driver.hold('app:job', { ...long, ttlMs: 480 });
     const detail = expect.stringMatching(/raise .*(ttl|it)/i);
     expect(await caller.ended).toMatchObject({ outcome: 'outage', detail });
     expect(caller.hasToken).toBe(false);

@@ -1,4 +1,4 @@
-import { messageOf } from '../base/errors.ts';
+import { FencepostError, messageOf } from '../base/errors.ts';
 import type { AcquireOptions, FencepostClient } from './client.ts';
 import { LockLostError, quoted, ReplyError } from './errors.ts';
 import type { HeldLock, Lock } from './lock.ts';
@@ -84,18 +84,21 @@ export async function elect(
     const stopListening = onAbort(signal, () => waiting.abort(signal?.reason));
     const outages = new Outages(`the standby of ${quoted(name)}`, onError);
     checkServer(client, name, outages, waiting.signal).catch((failure) => waiting.abort(failure));
-    let lock: HeldLock;
+    let lock: HeldLock | undefined;
     try {
       const terms = { ttlMs, waitMs: Number.POSITIVE_INFINITY, signal: waiting.signal };
       lock = await client.acquire(name, label === undefined ? terms : { ...terms, label }, value);
     } catch (failure) {
       if (signal?.aborted || client.isClosed) return;
-      throw failure;
+      // An endless wait fails only if its tokens keep arriving too late, which may pass.
+      const isOutage = failure instanceof FencepostError && failure.code === 'NO_REPLY';
+      if (!isOutage || waiting.signal.aborted) throw failure;
+      await outages.report(failure);
     } finally {
       stopListening();
       waiting.abort();
     }
-    await serveTerm(client, lock, { onElected, onLost, signal });
+    if (lock !== undefined) await serveTerm(client, lock, { onElected, onLost, signal });
     // Let another candidate take over.
     await pause(randomPauseMs(), signal);
   }

@@ -84,6 +84,20 @@ test.for(['release', 'handOver'] as const)('a leader runs again after %s', async
   expect([isAborted, app.process.handles.size]).toEqual([method === 'release', 0]);
 });
 
+test('a candidate whose tokens arrive too late reports that, and leads afterwards', async () => {
+  const { scene, elect, app } = await start();
+  const [onElected, onError] = [vi.fn(), vi.fn()];
+  void elect(app, { ttlMs: 480, onElected, onError });
+  for (let count = 0; count < 30 && onError.mock.calls.length === 0; count += 1) {
+    for (const connection of scene.connectionsOf(app)) connection.stall(500_000, 'replies');
+    await scene.wait(500);
+  }
+  expect(onElected).not.toHaveBeenCalled();
+  expect(onError.mock.calls[0]?.[0].message).toContain('raise ttlMs');
+  await scene.wait(5_000);
+  expect(onElected).toHaveBeenCalledOnce();
+});
+
 test('an election ends although its leader has released the lock, and never returns', async () => {
   const { scene, elect, app } = await start();
   const election = elect(app, { onElected: (lock) => new Promise(() => lock.release()) });
