@@ -41,6 +41,22 @@ func TestClient(t *testing.T) {
 		s.handOver(t, l, name, func() { equal(t, len(l.listener.notifyWords()), 0) })
 	})
 
+	s.run(t, "only a client that stays closed refuses a call", func(t *testing.T, _ *Locks, name string) {
+		client := s.connect(t, redis.Options{})
+		l := open(t, client)
+		var hasFailed atomic.Bool
+		intercept(l, name, func(ctx context.Context, command redis.Cmder, next redis.ProcessHook) error {
+			if !hasFailed.Swap(true) {
+				return redis.ErrClosed
+			}
+			return next(ctx, command)
+		})
+		must(t, l.Do(t.Context(), name, Options{}, nothing))
+		equal(t, hasFailed.Load(), true)
+		must(t, client.Close())
+		outcome(t, l.Do(t.Context(), name, Options{}, nothing), ErrRefused, "client is closed")
+	})
+
 	s.run(t, "a login without a password applies", func(t *testing.T, _ *Locks, name string) {
 		s.ask(t, "ACL", "SETUSER", name, "on", "nopass", "~shop:*", "+@all")
 		l := s.open(t, redis.Options{Username: name, AuthEmptyPassword: true})
@@ -213,7 +229,7 @@ func TestKindsOfErrors(t *testing.T) {
 		equal(t, isTemporary(err), true)
 	}
 	recovering := errorReply("TRYAGAIN the server has recovered from a backup")
-	for _, err := range []error{recovering, errorReply("ERR unknown command"), redis.ErrClosed} {
+	for _, err := range []error{recovering, errorReply("ERR unknown command")} {
 		equal(t, isTemporary(err), false)
 	}
 }

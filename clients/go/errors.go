@@ -37,7 +37,7 @@ var temporaryReply = regexp.MustCompile(
 
 // isTemporary returns whether another copy of a command can succeed, perhaps through another node.
 func isTemporary(err error) bool {
-	if redis.IsAuthError(err) || redis.IsPermissionError(err) || errors.Is(err, redis.ErrClosed) {
+	if redis.IsAuthError(err) || redis.IsPermissionError(err) {
 		return false
 	}
 	// redis.Nil comes from a Sentinel that knows no master.

@@ -2,6 +2,7 @@ package fencepost
 
 import (
 	"context"
+	"errors"
 	"math"
 	"slices"
 	"sync"
@@ -77,6 +78,7 @@ func (s *sender) ask(ctx context.Context, via lane, until time.Time, words ...an
 	var inFlight []time.Time
 	var dueAt time.Time // of the next copy; zero before the first
 	var failure error
+	var closedAt time.Time // of the last redis.ErrClosed
 	beganAt := now()
 	for wakeAt := beganAt; ctx.Err() == nil; {
 		t := now()
@@ -118,8 +120,15 @@ func (s *sender) ask(ctx context.Context, via lane, until time.Time, words ...an
 			if a.err == nil {
 				return a
 			}
-			if !isTemporary(a.err) {
+			// In a failover, go-redis closes its clients of Sentinels and nodes under their commands.
+			// So only a copy that was sent after such an error shows that the application's is closed.
+			isClosed := errors.Is(a.err, redis.ErrClosed)
+			isStillClosed := isClosed && errors.Is(failure, redis.ErrClosed) && a.sentAt.After(closedAt)
+			if isStillClosed || !isTemporary(a.err) {
 				return answer{err: refused(a.err)}
+			}
+			if isClosed {
+				closedAt = now()
 			}
 			inFlight = slices.DeleteFunc(inFlight, a.sentAt.Equal)
 			failure, dueAt = a.err, now().Add(retryPause)
