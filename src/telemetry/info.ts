@@ -121,7 +121,7 @@ function clientFields({ config, sessions, tracking }: InfoSources): Fields {
   let subscribed = 0;
   let waiting = 0;
   for (const session of sessions.all()) {
-    connected += 1;
+    if (!session.isInternal) connected += 1;
     if (session.connection.isWaiting) waiting += 1;
     if (subscriptionCount(session) > 0) subscribed += 1;
   }

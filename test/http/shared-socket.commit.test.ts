@@ -2,6 +2,7 @@ import { once } from 'node:events';
 import { connect } from 'node:net';
 import { afterAll, beforeAll, expect, onTestFinished, test } from 'vitest';
 import { Connection } from '../harness/connection.ts';
+import { reservePorts } from '../harness/free-port.ts';
 import { HttpServer } from './http-client.ts';
 
 /* Node.js keeps one socket open for requests that follow each other, as a proxy does. */
@@ -177,4 +178,20 @@ test('two overlapping requests on one socket have a session each, and leave one'
   await admin.send('DEL', 'taken');
   await expect.poll(() => received.match(/HTTP\/1.1 201/g)).toHaveLength(2);
   expect(await listSessions()).toHaveLength(before.length + 1);
+});
+
+test('a kept session is no connected client, and hides no holder on its port', async () => {
+  const from = { host: '127.0.0.1', localAddress: '127.0.0.1', localPort: await reservePorts(1) };
+  const ask = async (port: number, text: string) => {
+    const socket = connect({ ...from, port });
+    onTestFinished(() => void socket.destroy());
+    socket.write(text);
+    await once(socket, 'data');
+  };
+  await ask(http.process.port, 'AUTH secret\r\nKLOCK resp c 600000\r\n');
+  await expect.poll(() => admin.send('GET', 'resp')).toBe('c');
+  const head = 'host: localhost\r\nauthorization: Bearer secret';
+  await ask(http.port, `GET /v1/locks/resp HTTP/1.1\r\n${head}\r\n\r\n`);
+  expect(JSON.stringify(await send('GET', 'resp', 'secret'))).toContain('"connection":"open"');
+  expect(await admin.send('INFO', 'clients')).toContain('connected_clients:2\r');
 });

@@ -88,6 +88,8 @@ export function sightHolders(own: OwnConnections, args: readonly ByteString[]): 
   const byAddress = new Map<string, SessionPort>();
   const nameCounts = new Map<ByteString, number>();
   for (const session of own.sessions) {
+    // Linux may give one local port to a client's connections to two ports.
+    if (session.isInternal && byAddress.has(session.peerAddress)) continue;
     byAddress.set(session.peerAddress, session);
     if (session.name === '') continue;
     const id = idOfName(session.peerAddress, session.name);
@@ -112,16 +114,16 @@ function stateOf(
   grantedAtMs: number,
 ): readonly [(typeof states)[number], number] {
   // An open socket of a proxy says nothing about an HTTP client.
-  if (session?.isInternal === true) return ['http', 0];
+  const isHttp = session?.isInternal === true;
   // A connection that is younger than the lease has only got the same port.
-  if (session !== undefined && session.acceptedMs <= grantedAtMs + slackMs) {
+  if (session !== undefined && !isHttp && session.acceptedMs <= grantedAtMs + slackMs) {
     return ['open', own.wallMs - session.lastActiveAtMs];
   }
   const last = own.findClosed(address);
   if (last !== undefined && last.acceptedMs <= grantedAtMs + slackMs) {
     return ['closed', own.nowMs - last.closedMs];
   }
-  return [own.hasServedHttp(address) ? 'http' : 'absent', 0];
+  return [isHttp || own.hasServedHttp(address) ? 'http' : 'absent', 0];
 }
 
 function idOfName(address: string, name: ByteString): ByteString {
