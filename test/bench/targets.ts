@@ -174,6 +174,9 @@ async function measureRow(
       const count = (entrant.kind === 'fencepost' ? warmupCount : 1) * warmupFactor;
       await warmUp(trial, { count, stepMs: Math.min(measureMs, warmupStepMsMax) });
     }
+    // The first side has rested during the others' warm-ups, and V8 then discards compiled code.
+    if (warmupFactor > 0)
+      for (const trial of trials) await trial.measure(Math.min(measureMs, warmupStepMsMax));
     const samples = await measureInRotation(trials, Math.min(rounds, roundsMax), (each) =>
       each.measure(measureMs),
     );
