@@ -20,8 +20,6 @@ export const timing = {
   lateMs: 900,
   /** Overload and throttling cause shorter gaps between two turns, and must cause no error. */
   longPauseMs: 600,
-  /** A client that connects for each request has usually left after this time; see `Turn`. */
-  newConnectionMs: 250,
   /** Ticks between checks of whether log time must advance in an idle partition. */
   timeEntryTicks: 20,
   /** Partition 0 of a cluster appends an entry at every so many of these checks. */

@@ -94,7 +94,7 @@ export class Turn {
     this.#options = options;
     this.horizon = options.horizon;
     this.deliveries = queueOf(limits.deliveryMicrosMax);
-    this.http = queueOf(limits.httpMicrosMax);
+    this.http = queueOf(limits.httpMicrosMax, { run: (worker) => this.#work(worker) });
     this.#httpBacklog = new QueueBacklog(this.http, this.horizon);
     this.unauthenticated = queueOf(limits.unauthenticatedMicrosMax, { isPaused });
     this.#quick = queueOf(limits.turnMicrosMax, { isPaused, run });

@@ -133,8 +133,9 @@ export class HttpPort {
       });
       server.schedule = (work, socket) => {
         const sinceMs = acceptedMs.get(socket) ?? Number.POSITIVE_INFINITY;
+        const isNew = !earliestMs.has(socket);
         earliestMs.set(socket, turn.horizon.arrivalMsOn(sinceMs));
-        turn.http.offer({ isQueued: false, work });
+        turn.http.offer({ isQueued: false, isNew, work });
       };
     }
     for (const handshakes of this.#handshakes) handshakes.onNext = () => turn.noteAdmission();

@@ -292,6 +292,13 @@ describe('while each poll admits a connection, a turn stays open', () => {
     }
   });
 
+  test('after HTTP requests, whose commands are only a small part of their time', () => {
+    const loop = new Loop();
+    loop.turn.http.offer(loop.worker('request', 1, 1_000));
+    loop.end();
+    expect(measureAdmitting(loop)).toBe(2_000);
+  });
+
   test('no longer after a command that has taken more than a turn', () => {
     const loop = new Loop();
     loop.turn.offer(loop.worker('long', 1, 500_000));
