@@ -68,8 +68,9 @@ export class Request implements Waiter {
   /**
    * V8 fixes the size of a class's objects after the seventh. If the first six are gone by then, as
    * on a node that was idle, it leaves no room for fields, and makes each request a hash table.
+   * One specimen isn't enough, because the first fraction in a field replaces its shape.
    */
-  static readonly specimen: Request = new Request();
+  static readonly specimens: readonly Request[] = Array.from({ length: 7 }, () => new Request());
   /** The links of its chain. Only `Chain` changes them. */
   chain: Chain | undefined = undefined;
   previous: Request | undefined = undefined;

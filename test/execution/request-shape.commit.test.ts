@@ -7,7 +7,7 @@ test('requests stay fast objects if the first ones were garbage collected', {
 }, () => {
   const program = `
     const { Request } = await import('./dist/execution/request.js');
-    const create = () => void new Request();
+    const create = () => void (new Request().arrivalMicros = 0.5);
     for (let count = 0; count < 20; count += 1) {
       create();
       for (let round = 0; round < 4; round += 1) gc();
