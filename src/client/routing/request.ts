@@ -354,7 +354,8 @@ function isAcquisition({ request: { options } }: Copy): boolean {
 
 function remove<Item>(items: Item[], item: Item): void {
   const at = items.indexOf(item);
-  if (at === items.length - 1) items.pop();
+  // After `pop`, the empty array of each held lock would keep its capacity.
+  if (at === items.length - 1) items.length = Math.max(at, 0);
   else if (at >= 0) items.splice(at, 1);
 }
 
