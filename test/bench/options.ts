@@ -93,7 +93,7 @@ export const usage = `npm run bench -- [options]
   --distance           measure only locks in a cluster with one distant node, with and without
                        --preferred-leaders (Linux only)
   --waits              measure only the idle cost and a failover with up to 64,000 waits
-  --queue              measure only what QUEUE and FINAL cost, beside their targets
+  --queue              measure only what QUEUE and FINAL cost, and print their targets
                        (--seconds 5; Linux only)
   --doctor             measure only workers that release late, with and without the guard,
                        and the memory for --leases expired keys; with --compare, for both builds

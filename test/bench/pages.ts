@@ -139,7 +139,7 @@ function speedBlock(
   { rows }: TargetResults,
   { comparisons }: ZooKeeperResults,
 ): string {
-  const beside = (name: string, wanted: Use): Sides => {
+  const comparedWith = (name: string, wanted: Use): Sides => {
     const { servers = [] } =
       comparisons.find(({ nodeCount, use }) => nodeCount === 3 && use === wanted) ?? {};
     const controls = servers.find((each) => each.name === name)?.samples;
@@ -158,10 +158,10 @@ function speedBlock(
     [own, 'one Redis that syncs every write', row('release')],
     [own, 'Redlock on three such servers', row('leader')],
     [own, `Redlock, with all ${slowDisk}`, row('slow-leader')],
-    [own, 'three ZooKeeper nodes', beside('ZooKeeper', 'leader')],
-    [own, 'three etcd nodes', beside('etcd', 'leader')],
+    [own, 'three ZooKeeper nodes', comparedWith('ZooKeeper', 'leader')],
+    [own, 'three etcd nodes', comparedWith('etcd', 'leader')],
     [shared, 'Redlock on three servers', row('shared')],
-    [shared, 'three ZooKeeper nodes', beside('ZooKeeper', 'shared')],
+    [shared, 'three ZooKeeper nodes', comparedWith('ZooKeeper', 'shared')],
   ] as const;
   const lines = compared.map(([load, label, sides]) => [
     load,

@@ -509,3 +509,13 @@ test('a client shows signs of life by sending, and while it waits for a reply', 
   await client.read('+OK\r\n');
   expect(takeThree()).toEqual([true, false, false]);
 });
+
+test('a connection counts as new for the scheduler until its eighth run', async () => {
+  const client = new TestServer().connect();
+  const states = [];
+  for (let count = 0; count < 10; count += 1) {
+    await client.ask('PING');
+    states.push(client.session.connection.isNew);
+  }
+  expect(states).toEqual([...Array(7).fill(true), false, false, false]);
+});
