@@ -32,6 +32,7 @@ import type { ErrorReply } from '../resp/reply.ts';
 import { Router } from '../routing/router.ts';
 import type { Turn } from '../scheduler/turn.ts';
 import { nodeDisk } from '../store/platform.ts';
+import { folderError } from '../store/recover.ts';
 import type { Store } from '../store/store.ts';
 import { LoopClock } from './clock.ts';
 import { Engine } from './engine.ts';
@@ -188,7 +189,7 @@ async function load(
   } catch (failure) {
     await mark.close();
     await store.close();
-    throw failure;
+    throw folderError(failure, folder);
   }
 }
 

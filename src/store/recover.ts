@@ -74,7 +74,7 @@ export async function recover(options: RecoverOptions): Promise<Recovery> {
       throw error;
     }
   } catch (error) {
-    throw openError(error, folder);
+    throw folderError(error, folder);
   }
 }
 
@@ -184,15 +184,32 @@ function rewriteTail(
 
 const unusable = ['EACCES', 'EPERM', 'EROFS', 'ENOTDIR', 'EEXIST', 'ENOENT', 'ENAMETOOLONG'];
 
-function openError(error: unknown, folder: string): unknown {
+/** Converts a system error in a data folder. Returns any other error as it is. */
+export function folderError(error: unknown, folder: string, doing = 'opening'): unknown {
   const code = systemCode(error);
-  if (error instanceof FencepostError || code === undefined) return error;
+  // Node's own codes stand for a bug in the caller.
+  if (error instanceof FencepostError || code === undefined || code.startsWith('ERR_')) {
+    return error;
+  }
   if (unusable.includes(code)) {
     const reason = error instanceof Error ? error.message : code;
     const what = `can't use the data folder ${folder}: ${reason}`;
     return new FencepostError('DATA_FOLDER_UNUSABLE', what, error);
   }
-  return diskError(error, `opening ${folder}`);
+  return diskError(error, `${doing} ${folder}`);
+}
+
+/** Runs steps that also use the files beside the store, and converts their system errors. */
+export async function inFolder<Result>(
+  folder: string,
+  steps: () => Promise<Result>,
+  doing?: string,
+): Promise<Result> {
+  try {
+    return await steps();
+  } catch (error) {
+    throw folderError(error, folder, doing);
+  }
 }
 
 /** Returns the data from which the node starts its partitions. */
