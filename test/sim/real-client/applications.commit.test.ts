@@ -35,8 +35,9 @@ describe('negative control:', () => {
     released: ignore,
   };
   const holdOptions = { scheduler, events, excuses, wasFlawlessSince: () => true };
-  const grantOf = (owner: string, trustedMs: number): Grant => {
-    const lock = { owner, token: 1, trustedMs, signal: new AbortController().signal };
+  const grantOf = (owner: string, trustedMs: number, token = 1): Grant => {
+    const tokens = new Map([['job', token]]);
+    const lock = { owner, token, tokens, trustedMs, signal: new AbortController().signal };
     return { lock, holder, names: ['job'], options: { ttlMs: 1_000 } };
   };
 
@@ -76,6 +77,22 @@ describe('negative control:', () => {
     const checkResult = new HoldChecker(holdOptions).expectResult(grantOf('a', 100));
     expect(() => checkResult(true)).not.toThrow();
     expect(() => checkResult(false)).toThrow('a release returns whether');
+  });
+
+  test("a force concerns only the lease with its token, and not its owner's next one", () => {
+    const checker = new HoldChecker(holdOptions);
+    const place = { db: 0, key: 'job' };
+    const lease = { ...place, type: 'string', value: 'a', token: 1, expiresAtMs: 2_000 };
+    const commit = (...effects: object[]) => checker.committed(effects as never, 0, () => 0);
+    commit({ kind: 'put', lease });
+    commit({ kind: 'force' }, { kind: 'delete', ...place });
+    const [forced, next] = [grantOf('a', 100), grantOf('a', 100, 2)];
+    expect(() => checker.expectResult(forced)(true)).toThrow('a release returns whether');
+    expect(() => checker.expectResult(forced)(false)).not.toThrow();
+    expect(() => checker.expectResult(next)(true)).not.toThrow();
+    expect(() => checker.expectResult(next)(false)).toThrow('a release returns whether');
+    expect(() => checker.acquired(forced)).not.toThrow();
+    expect(() => checker.acquired(next)).toThrow('a trusted lease is held');
   });
 
   const waitOptions = {

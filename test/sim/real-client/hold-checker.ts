@@ -35,7 +35,7 @@ export function placeOf({ db, key }: Key): string {
 }
 
 export interface Grant {
-  readonly lock: Pick<Lock, 'owner' | 'token' | 'trustedMs' | 'signal'>;
+  readonly lock: Pick<Lock, 'owner' | 'token' | 'tokens' | 'trustedMs' | 'signal'>;
   readonly holder: Holder;
   /** See `placeOf`. */
   readonly names: readonly string[];
@@ -83,8 +83,8 @@ export class HoldChecker {
   readonly #committed = new Map<string, Key & { readonly holds: readonly OwnedHold[] }>();
   /** By place: the clock of its partition. */
   readonly #clocks = new Map<string, LogClock>();
-  /** By owner. */
-  readonly #forcedAtMicros = new Map<string, number>();
+  /** A waiting owner gets another lease if its first one is forced before the caller has it. */
+  readonly #forced: { owner: string; token: number; atMicros: number }[] = [];
   /** The owners that a caller has got from `handOver`. */
   readonly #ownersInTransit = new Set<string>();
   readonly #replacedOwners = new Set<string>();
@@ -160,13 +160,13 @@ export class HoldChecker {
     const { owner } = lock;
     const sinceMicros = this.#scheduler.nowMicros;
     const trustedUntilMicros = sinceMicros + 1_000 * lock.trustedMs;
-    const wasForced = this.#forcedAtMicros.has(owner);
+    const wasForced = this.#findForce(lock) !== undefined;
     return (wasHeld) => {
       // A chosen owner's release isn't final, and a later reply may concern the lease's expiry.
       if (owner.endsWith(':chosen') || this.#scheduler.nowMicros >= trustedUntilMicros) return;
       const describe = (): string => `${owner} gets ${wasHeld}`;
       if (wasHeld) check(!wasForced, tellsTruth, describe);
-      if (wasHeld || this.#forcedAtMicros.has(owner)) return;
+      if (wasHeld || this.#findForce(lock) !== undefined) return;
       // After a restart or a snapshot, a leader doesn't know the reply to an earlier copy.
       check(!this.#options.wasFlawlessSince(holder.name, sinceMicros), tellsTruth, describe);
       this.#options.excuses.releaseForgotten += 1;
@@ -193,7 +193,7 @@ export class HoldChecker {
       this.#committed.set(place, { db, key, holds: after });
       this.#clocks.set(place, clock);
       for (const ended of missingIn(after, before)) {
-        if (isForced) this.#forcedAtMicros.set(ended.owner, this.#scheduler.nowMicros);
+        if (isForced) this.#forced.push({ ...ended, atMicros: this.#scheduler.nowMicros });
         if (after.some(({ owner }) => isInTransit(owner))) this.#replacedOwners.add(ended.owner);
         this.#events.ended(place, ended, isForced);
       }
@@ -252,7 +252,7 @@ export class HoldChecker {
     const { lock, holder, options, sinceMicros } = hold;
     const { nowMicros } = this.#scheduler;
     // After the loss of one lock, the holder's others expire.
-    if (this.#forcedAtMicros.has(lock.owner)) return 'lostToForce';
+    if (this.#findForce(lock) !== undefined) return 'lostToForce';
     if (!hasExpired) return undefined;
     if (holder.isClosed) return 'lostToClose';
     const holdMsMax = options.maxHoldMs ?? Number.POSITIVE_INFINITY;
@@ -263,9 +263,15 @@ export class HoldChecker {
     return isFlawless ? undefined : 'lostToFault';
   }
 
+  #findForce(lock: Grant['lock']): { readonly atMicros: number } | undefined {
+    return this.#forced.findLast(
+      ({ owner, token }) => owner === lock.owner && [...lock.tokens.values()].includes(token),
+    );
+  }
+
   /** No extension succeeds after a force, so its holder can't believe in the lease beyond that. */
   #mayMissForce({ lock, options }: Hold, untilMicros: number): boolean {
-    const forcedAtMicros = this.#forcedAtMicros.get(lock.owner) ?? Number.NEGATIVE_INFINITY;
+    const forcedAtMicros = this.#findForce(lock)?.atMicros ?? Number.NEGATIVE_INFINITY;
     return untilMicros <= forcedAtMicros + 900 * options.ttlMs + resumeMicros;
   }
 
