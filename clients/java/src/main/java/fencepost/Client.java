@@ -3,6 +3,7 @@ package fencepost;
 import java.io.FileNotFoundException;
 import java.net.SocketTimeoutException;
 import java.security.GeneralSecurityException;
+import java.util.Collections;
 import java.util.List;
 import java.util.NoSuchElementException;
 import java.util.Objects;
@@ -14,6 +15,7 @@ import redis.clients.jedis.Connection;
 import redis.clients.jedis.RedisClient;
 import redis.clients.jedis.RedisClusterClient;
 import redis.clients.jedis.RedisSentinelClient;
+import redis.clients.jedis.Response;
 import redis.clients.jedis.UnifiedJedis;
 import redis.clients.jedis.args.Rawable;
 import redis.clients.jedis.exceptions.JedisDataException;
@@ -22,7 +24,7 @@ import redis.clients.jedis.params.LPosParams;
 import redis.clients.jedis.util.Pool;
 import redis.clients.jedis.util.SafeEncoder;
 
-/** Knows the keys, pools and errors of the application's Jedis client. */
+/** Knows the keys, pools, pipelines and errors of the application's Jedis client. */
 record Client(UnifiedJedis jedis) {
   /** A recovery period refuses a wait only at its end, so that TRYAGAIN is permanent. */
   private static final Pattern TEMPORARY_REPLY = Pattern.compile(
@@ -55,6 +57,30 @@ record Client(UnifiedJedis jedis) {
       return built.key;
     }
     throw new IllegalArgumentException("the client hides its key prefix; pass Jedis' own client");
+  }
+
+  /**
+   * Returns whether commands may share a pipeline. A cluster's pipeline waits for its slowest node,
+   * and an unknown client may choose a node for each command too.
+   */
+  boolean canPipeline() {
+    return !(jedis instanceof RedisClusterClient) && !pools().isEmpty();
+  }
+
+  /** Returns each command's reply, or the Throwable with which it has failed. */
+  List<Object> execute(List<CommandArguments> commands) {
+    try {
+      if (commands.size() == 1) {
+        return Collections.singletonList(jedis.executeCommand(commands.getFirst()));
+      }
+      List<Response<Object>> responses;
+      try (var pipeline = jedis.pipelined()) {
+        responses = commands.stream().map(pipeline::sendCommand).toList();
+      }
+      return responses.stream().map(Client::resultOf).toList();
+    } catch (RuntimeException | Error failure) {
+      return Collections.nCopies(commands.size(), failure);
+    }
   }
 
   /** Returns the pool of each node, or none if the client doesn't show them. */
@@ -105,6 +131,14 @@ record Client(UnifiedJedis jedis) {
     }
     return String.join(": ",
         causes.stream().map(Throwable::getMessage).filter(Objects::nonNull).distinct().toList());
+  }
+
+  private static Object resultOf(Response<Object> response) {
+    try {
+      return response.get();
+    } catch (JedisDataException errorReply) {
+      return errorReply;
+    }
   }
 
   private static boolean isPermanent(Throwable cause) {

@@ -17,9 +17,10 @@ import redis.clients.jedis.RedisClusterClient;
  * Sends copies of commands through the application's client (rule 10). No caller touches a socket,
  * because Jedis can't be interrupted while it waits for a frozen node.
  *
- * <p>A request waits in a lane until that has room, and a worker then sends one copy. A sweep puts
- * the request into its lane again whenever another copy is due. The monitor guards all state, and
- * no future is completed under it.
+ * <p>A request waits in a lane until that has room. A worker then sends the waiting requests
+ * as one batch, so that the pool's size doesn't limit how many commands share a sync of the server.
+ * A sweep puts a request into its lane again whenever another copy is due. The monitor guards all
+ * state that isn't volatile, and no future is completed under it.
  */
 final class Sender {
   static final long OUTAGE_MS = 5_000; // A node without a leader replies within four seconds.
@@ -27,7 +28,7 @@ final class Sender {
   private static final long RETRY_PAUSE_MS = 100;
   private static final long SWEEP_MS = 50;
   private static final int COPIES_MAX = 4;
-  private static final int WIDTH_MAX = 100;
+  private static final int LANE_COPIES_MAX = 100;
 
   /** Lookups count as acquisitions. A turn is an acquisition for which the lock is reserved. */
   enum Kind { ACQUISITION, TURN, RELEASE, EXTENSION }
@@ -37,22 +38,25 @@ final class Sender {
 
   private final Client client;
   private final Threads threads;
-  private final Lane extensions = new Lane(WIDTH_MAX, COPY_PAUSE_MS);
+  private final Lane extensions = new Lane(LANE_COPIES_MAX, COPY_PAUSE_MS);
   private final Lane others;
+  private final boolean canPipeline;
   private final Set<Request> requests = new HashSet<>();
-  private final Set<Copy> copies = new HashSet<>();
+  private final Set<Batch> batches = new HashSet<>();
+  private Batch openBatch; // takes further requests until its worker starts
   private boolean isSweeping;
   private boolean isClosed;
   private long sweptAtMs;
   private long refreshedAtMs;
-  private long heardAtMs; // the last reply to any command
+  private volatile long heardAtMs; // the last reply to any command
   private volatile Throwable lastFailure; // since then
 
   Sender(Client client, Threads threads) {
     this.client = client;
     this.threads = threads;
     // One connection of the pool stays free for extensions.
-    others = new Lane(Math.clamp(client.poolSize() - 1L, 1, WIDTH_MAX), OUTAGE_MS);
+    others = new Lane(Math.max(1, client.poolSize() - 1), OUTAGE_MS);
+    canPipeline = client.canPipeline();
   }
 
   /**
@@ -110,19 +114,43 @@ final class Sender {
   }
 
   private void dispatch(Lane lane) {
-    while (lane.occupants.size() < lane.width) {
-      var queue = lane.urgent.isEmpty() ? lane.normal : lane.urgent;
-      if (queue.isEmpty() || lane == others && isConnecting()) {
+    while (!lane.urgent.isEmpty() || !lane.normal.isEmpty()) {
+      var request = (lane.urgent.isEmpty() ? lane.normal : lane.urgent).getFirst();
+      var batch = findBatchFor(request);
+      if (batch == null) {
         return;
       }
-      var copy = new Copy(queue.removeFirst());
-      copies.add(copy);
-      lane.occupants.add(copy);
-      copy.request.copyCount++;
-      copy.request.wasSent = true;
-      copy.request.dueAtMs = copy.sentAtMs + COPY_PAUSE_MS;
-      threads.execute(() -> send(copy));
+      batch.requests.add(request);
+      request.queue.remove(request);
+      request.copyCount++;
+      request.wasSent = true;
+      request.dueAtMs = batch.sentAtMs + COPY_PAUSE_MS;
     }
+  }
+
+  /**
+   * Returns the open batch or a new one, or null if the request must wait. Replies come in order,
+   * so a command for a partition without a leader holds up its whole batch. That's why extensions
+   * and repetitions go alone. A batch gets half of the room, so that it can't block the lane.
+   */
+  private Batch findBatchFor(Request request) {
+    var lane = request.lane;
+    int room = LANE_COPIES_MAX - lane.copyCount();
+    boolean mayShare = canPipeline && lane == others && !request.wasSent;
+    if (mayShare && openBatch != null && openBatch.requests.size() < room) {
+      return openBatch;
+    }
+    if (room == 0 || lane.occupants.size() == lane.width || lane == others && isConnecting()) {
+      return null;
+    }
+    var batch = new Batch(lane);
+    threads.execute(() -> send(batch));
+    batches.add(batch);
+    lane.occupants.add(batch);
+    if (mayShare) {
+      openBatch = batch;
+    }
+    return batch;
   }
 
   /**
@@ -133,45 +161,43 @@ final class Sender {
     return !others.occupants.isEmpty() && others.occupants.size() > client.connectionCount();
   }
 
-  private void send(Copy copy) {
+  private void send(Batch batch) {
     synchronized (this) {
-      copy.thread = Thread.currentThread();
-    }
-    var request = copy.request;
-    Object reply = null;
-    Throwable failure = null;
-    try {
-      reply = client.jedis().executeCommand(request.command);
-    } catch (RuntimeException | Error thrown) {
-      failure = thrown;
-    }
-    var refusal = failure == null ? null : Client.findPermanent(failure).orElse(null);
-    synchronized (this) {
-      lastFailure = failure;
-      if (failure == null) {
-        heardAtMs = nowMs();
+      batch.thread = Thread.currentThread();
+      batch.requests.getFirst().wasSentAlone |= batch.requests.size() == 1;
+      if (batch == openBatch) {
+        openBatch = null;
       }
-      if (failure == null || refusal != null) {
-        forget(request);
+    }
+    var results = client.execute(batch.requests.stream().map(each -> each.command).toList());
+    for (int at = 0; at < results.size(); at++) {
+      var request = batch.requests.get(at);
+      if (results.get(at) instanceof Throwable failure) {
+        fail(request, failure);
       } else {
-        request.failure = failure;
-        request.dueAtMs = nowMs() + RETRY_PAUSE_MS;
+        lastFailure = null;
+        heardAtMs = nowMs();
+        request.answer.complete(new Answer(results.get(at), batch.sentAtMs));
       }
-      retire(copy);
-      dispatch(request.lane);
     }
-    if (failure == null) {
-      request.answer.complete(new Answer(reply, copy.sentAtMs));
-    } else if (refusal != null) {
-      request.answer.completeExceptionally(
-          new LockException.Refused(request.subject, refusal.getMessage(), failure));
+    synchronized (this) {
+      retire(batch);
+      dispatch(batch.lane);
     }
   }
 
-  private void retire(Copy copy) {
-    copy.request.lane.occupants.remove(copy);
-    if (copies.remove(copy)) {
-      copy.request.copyCount--;
+  private void fail(Request request, Throwable failure) {
+    lastFailure = failure;
+    request.failure = failure;
+    request.dueAtMs = nowMs() + RETRY_PAUSE_MS;
+    Client.findPermanent(failure).ifPresent(refusal -> request.answer.completeExceptionally(
+        new LockException.Refused(request.subject, refusal.getMessage(), failure)));
+  }
+
+  private void retire(Batch batch) {
+    batch.lane.occupants.remove(batch);
+    if (batches.remove(batch)) {
+      batch.requests.forEach(request -> request.copyCount--);
     }
   }
 
@@ -179,12 +205,12 @@ final class Sender {
     var overdue = new ArrayList<Request>();
     synchronized (this) {
       long nowMs = nowMs();
-      ageCopies(nowMs);
+      ageBatches(nowMs);
       for (var request : requests) {
         if (nowMs - sweptAtMs > 1_000) { // A pause of this process is no outage.
           request.untilMs += nowMs - sweptAtMs;
         }
-        if (!request.wasSent) { // Neither is a wait in the lane while other commands get replies.
+        if (!request.wasSentAlone) { // Neither is a wait behind others while commands get replies.
           request.untilMs = Math.max(request.untilMs, heardAtMs + OUTAGE_MS);
         }
         if (nowMs >= request.untilMs) {
@@ -196,7 +222,7 @@ final class Sender {
       }
       sweptAtMs = nowMs;
       overdue.forEach(this::forget);
-      isSweeping = !requests.isEmpty() || !copies.isEmpty();
+      isSweeping = !requests.isEmpty() || !batches.isEmpty();
       if (isSweeping) {
         threads.schedule(SWEEP_MS, this::sweep);
       }
@@ -210,15 +236,14 @@ final class Sender {
     }
   }
 
-  private void ageCopies(long nowMs) {
-    for (var copy : List.copyOf(copies)) {
-      var lane = copy.request.lane;
-      if (nowMs - copy.sentAtMs >= lane.stayMs) {
-        lane.occupants.remove(copy);
+  private void ageBatches(long nowMs) {
+    for (var batch : List.copyOf(batches)) {
+      if (nowMs - batch.sentAtMs >= batch.lane.stayMs) {
+        batch.lane.occupants.remove(batch);
       }
-      if (nowMs - copy.sentAtMs >= OUTAGE_MS && copy.thread != null) {
-        retire(copy);
-        copy.thread.interrupt(); // By default, it would wait for the pool for ever.
+      if (nowMs - batch.sentAtMs >= OUTAGE_MS && batch.thread != null) {
+        retire(batch);
+        batch.thread.interrupt(); // By default, it would wait for the pool for ever.
       }
     }
   }
@@ -232,17 +257,21 @@ final class Sender {
     }
   }
 
-  /** Admits {@code width} copies at once. A silent copy makes room after {@code stayMs}. */
+  /** Admits {@code width} batches at once. A silent batch makes room after {@code stayMs}. */
   private static final class Lane {
     final SequencedSet<Request> urgent = new LinkedHashSet<>();
     final SequencedSet<Request> normal = new LinkedHashSet<>();
-    final Set<Copy> occupants = new HashSet<>();
+    final Set<Batch> occupants = new HashSet<>();
     final int width;
     final long stayMs;
 
     Lane(int width, long stayMs) {
       this.width = width;
       this.stayMs = stayMs;
+    }
+
+    int copyCount() {
+      return occupants.stream().mapToInt(batch -> batch.requests.size()).sum();
     }
   }
 
@@ -254,9 +283,10 @@ final class Sender {
     final Lane lane;
     final SequencedSet<Request> queue;
     long untilMs;
-    long dueAtMs; // of the next copy
+    volatile long dueAtMs; // of the next copy
     int copyCount; // in flight
     boolean wasSent;
+    boolean wasSentAlone;
     volatile Throwable failure;
 
     Request(Kind kind, String subject, long untilMs, CommandArguments command) {
@@ -273,13 +303,15 @@ final class Sender {
     }
   }
 
-  private static final class Copy {
-    final Request request;
+  /** The copies that share one connection and one round trip. */
+  private static final class Batch {
+    final Lane lane;
+    final List<Request> requests = new ArrayList<>();
     final long sentAtMs = nowMs();
     Thread thread;
 
-    Copy(Request request) {
-      this.request = request;
+    Batch(Lane lane) {
+      this.lane = lane;
     }
   }
 }

@@ -20,6 +20,7 @@ import java.util.concurrent.FutureTask;
 import java.util.stream.Stream;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.params.ParameterizedTest;
+import org.junit.jupiter.params.provider.EnumSource;
 import org.junit.jupiter.params.provider.ValueSource;
 import redis.clients.jedis.DefaultJedisClientConfig;
 import redis.clients.jedis.RedisClient;
@@ -113,6 +114,53 @@ class ClientTest {
       }
       locks.close();
       eventually(() -> !isSubscribed(id));
+    }
+  }
+
+  @Test
+  void callersInOnePipelineGetTheirOwnOutcomes() throws Exception {
+    var login = SHARED.user("resetkeys", "~shop:free*", "~shop:taken*", "+klock", "+kunlock");
+    try (var client = SHARED.connect(login.commandKeyArgumentPreProcessor(PREFIX), 2);
+        var locks = new Locks(client)) {
+      SHARED.call("KLOCK", "shop:taken" + name, "rival", 600_000);
+      var kinds = List.of("free", "forbidden", "taken", "free again");
+      var commands = kinds.stream().map(kind -> Client.command("KLOCK")
+          .key(locks.client.keyOf(kind + name)).add(kind).add(600_000));
+      List<CompletableFuture<Sender.Answer>> answers;
+      final long borrowedCount = client.getPool().getBorrowedCount();
+      synchronized (locks.sender) { // No worker can start meanwhile.
+        answers = commands.map(command -> locks.sender.ask(
+            Sender.Kind.ACQUISITION, name, LockOptions.NEVER_MS, command)).toList();
+      }
+      for (int at : List.of(0, 3)) {
+        var holder = new Holder(kinds.get(at), (Long) Sender.await(answers.get(at)).reply());
+        assertEquals(List.of(holder),
+            Holder.readAll(SHARED.call("KGET", "shop:" + kinds.get(at) + name)));
+      }
+      assertThrows(LockException.Refused.class, () -> Sender.await(answers.get(1)));
+      assertNull(Sender.await(answers.get(2)).reply());
+      assertEquals(borrowedCount + 1, client.getPool().getBorrowedCount());
+    }
+  }
+
+  @ParameterizedTest
+  @EnumSource(names = {"ACQUISITION", "EXTENSION"})
+  void silentCommandHoldsUpNoExtensionAndNoRepetition(Sender.Kind kind) throws Exception {
+    try (var client = SHARED.connect(DefaultJedisClientConfig.builder().timeoutMillis(0), 8);
+        var locks = new Locks(client)) {
+      client.getPool().addObjects(8);
+      CompletableFuture<Sender.Answer> silent;
+      CompletableFuture<Sender.Answer> next;
+      synchronized (locks.sender) {
+        var pop = Client.command("BLPOP").key(name).add(0);
+        silent = locks.sender.ask(kind, name, LockOptions.NEVER_MS, pop);
+        next = locks.sender.ask(kind, name, LockOptions.NEVER_MS, Client.command("PING"));
+      }
+      long askedAtMs = Machine.nowMs(); // Both first copies have their times by now.
+      boolean wasRepeated = Sender.await(next).sentAtMs() > askedAtMs;
+      assertEquals(kind == Sender.Kind.ACQUISITION, wasRepeated);
+      assertTrue(silent.cancel(false));
+      SHARED.call("RPUSH", name, 1, 2, 3, 4);
     }
   }
 
