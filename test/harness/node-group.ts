@@ -99,8 +99,7 @@ export class NodeGroup {
     const group = await NodeGroup.choose(options);
     try {
       await group.startAll();
-      await group.leaders();
-      for (const id of group.ids) await group.#untilUsersKnown(id);
+      await group.untilSettled();
     } catch (failure) {
       await group.stop();
       throw failure;
@@ -354,6 +353,12 @@ export class NodeGroup {
     });
   }
 
+  /** Waits until every running node knows all leaders, and accepts commands without a password. */
+  async untilSettled(msMax = agreeMsMax): Promise<void> {
+    await this.leaders(msMax);
+    for (const id of this.running) await this.#untilUsersKnown(id, msMax);
+  }
+
   /** Waits until a cluster with several data partitions has moved each to its preferred leader. */
   async untilSpread(): Promise<void> {
     const isPreferred = (leader: number, at: number): boolean =>
@@ -381,8 +386,8 @@ export class NodeGroup {
   }
 
   /** After a slow first election, a node replies to UNWATCH but still refuses most commands. */
-  async #untilUsersKnown(id: number): Promise<void> {
-    await eventually(`node ${id} knows the users`, agreeMsMax, async () => {
+  async #untilUsersKnown(id: number, msMax: number): Promise<void> {
+    await eventually(`node ${id} knows the users`, msMax, async () => {
       const reply = await this.ask(id, 'CLIENT', 'LIST');
       return reply instanceof Error && reply.message.startsWith('CLUSTERDOWN ') ? undefined : true;
     });

@@ -61,7 +61,7 @@ export class Site {
 
   async startAll(moreFlags: readonly string[] = []): Promise<void> {
     await Promise.all(this.ids.map((id) => this.start(id, moreFlags)));
-    if (this.ids.length > 1) await this.group.leaders(settleMsMax);
+    if (this.ids.length > 1) await this.group.untilSettled(settleMsMax);
   }
 
   /** Stops all nodes at the same time. */
