@@ -5,10 +5,11 @@ import { expect, onTestFinished, test } from 'vitest';
 import { findRecord } from '../../src/cli/run/hold-record.ts';
 import { predecessorsOf } from '../../src/cluster/predecessors.ts';
 import { FencepostClient } from '../../src/index.ts';
+import { hasKeptId, isOffer } from '../../src/keyspace/grant.ts';
 import { Keyspace } from '../../src/keyspace/keyspace.ts';
 import { findRecoveryMs, recoveryPlaceOf } from '../../src/keyspace/recovery-record.ts';
 import { findTakenUntilMs } from '../../src/policies/redlock/overwritten-lease.ts';
-import { readBackup } from '../../src/recovery/restore.ts';
+import { readBackup, withStore } from '../../src/recovery/restore.ts';
 import { readIdentity } from '../../src/store/identity.ts';
 import { nodeDisk } from '../../src/store/platform.ts';
 import { fencepostVersion } from '../../src/telemetry/version.ts';
@@ -22,11 +23,11 @@ import { temporaryFolder } from './temporary-folder.ts';
 /*
  * The samples have the records that 0.8.0 has introduced: `backup` is from a restored cluster, and
  * `replaced` is the data folder of an old node. 0.9.0 has added the job's clock to the record of a
- * hold. `started-over` and its backup have the additions of 0.11.0, which the maintainers' page
- * lists.
+ * hold. `started-over` and its backup have the additions of 0.11.0, and `queue` has those of
+ * 0.12.0. The maintainers' page lists them.
  * `DATA_FOLDER_WRITE=1` writes a missing sample of this version.
  */
-const versions = ['0.8.0', '0.9.0', '0.10.0', '0.11.0'];
+const versions = ['0.8.0', '0.9.0', '0.10.0', '0.11.0', '0.12.0'];
 const sampleOf = (version: string) => new URL(`./records-${version}.json.gz`, import.meta.url);
 const sample = sampleOf(fencepostVersion);
 const dayMs = 86_400_000;
@@ -61,7 +62,8 @@ test.for([
   ['this build', '0.9.0', undefined],
   ['this build', '0.10.0', undefined],
   ['this build', '0.11.0', undefined],
-  ['the last release', '0.11.0', lastRelease],
+  ['this build', '0.12.0', undefined],
+  ['the last release', '0.12.0', lastRelease],
 ] as const)(
   "%s serves the restored data of %s, with a cron job's hold",
   { timeout: 600_000 },
@@ -70,10 +72,7 @@ test.for([
     const build = release === undefined ? {} : { build: await buildRelease(release) };
     const dataFolder = temporaryFolder();
     await run('restore', unpacked(version, 'backup'), '--data', dataFolder);
-    const server = await startServer({ dataFolder, ...build });
-    onTestFinished(async () => void (await server.stop()));
-    const client = new FencepostClient({ nodes: [`127.0.0.1:${server.port}`] });
-    onTestFinished(() => client.close());
+    const { client } = await startWithClient({ dataFolder, ...build });
     expect(await client.call('GET', 'job')).toBe('done');
     const owner = String(await client.call('GET', 'cron'));
     expect(await findRecord(client, { name: 'cron', owner })).toMatchObject({ hasJobEnded: true });
@@ -114,6 +113,46 @@ test.skipIf(lacksRelease(lastRelease))(
   },
 );
 
+test('this build reads the offer, the kept lease and the marked no-op of 0.12.0', async () => {
+  const folder = unpacked('0.12.0', 'queue');
+  const [, data] = (await readBackup(folder)).partitions;
+  assert(data !== undefined);
+  const keyspace = new Keyspace(data.committed, { leaseGuardPercent: 0 });
+  expect(keyspace.findStored(0, 'offered')).toSatisfy(isOffer);
+  expect(keyspace.findStored(0, 'kept')).toSatisfy(hasKeptId);
+  await withStore({ folder }, async ({ recovered }) => {
+    const noops = recovered.get(1)?.entries.filter(({ kind }) => kind === 'noop');
+    expect(noops?.map(({ payload }) => payload.length)).toEqual([0, 1]);
+  });
+});
+
+test('this build refuses an owner that 0.12.0 has ended, and repeats its release', async () => {
+  const { call } = await startWithClient({ dataFolder: unpacked('0.12.0', 'queue') });
+  await call('FENCEPOST', 'END-RECOVERY');
+  await expect(call('KLOCK', 'ended', 'holder', '1000')).rejects.toThrow('FINAL');
+  expect(await call('KUNLOCK', 'ended', 'holder', 'FINAL', '0')).toBe(1);
+});
+
+test.skipIf(lacksRelease(lastRelease))(
+  'the last release starts on the additions of 0.12.0, and lets the offer expire',
+  { timeout: 600_000 },
+  async () => {
+    const build = await buildRelease(lastRelease);
+    const { call } = await startWithClient({ dataFolder: unpacked('0.12.0', 'queue'), build });
+    await call('FENCEPOST', 'END-RECOVERY');
+    expect(await call('GET', 'kept')).toBe('holder');
+    await expect.poll(() => call('EXISTS', 'offered', 'ended')).toBe(0);
+  },
+);
+
+async function startWithClient(options: ServerOptions) {
+  const server = await startServer(options);
+  onTestFinished(async () => void (await server.stop()));
+  const client = new FencepostClient({ nodes: [`127.0.0.1:${server.port}`] });
+  onTestFinished(() => client.close());
+  return { server, client, call: (name: string, ...args: string[]) => client.call(name, ...args) };
+}
+
 /** Starts a server whose users file gives `app` one password, and logs in with the expected one. */
 async function startWithUser(
   options: ServerOptions & { readonly dataFolder: string },
@@ -124,7 +163,7 @@ async function startWithUser(
   const server = await startServer({ ...options, args: ['--aclfile', file] });
   onTestFinished(async () => void (await server.stop()));
   const url = `redis://app:${password.works}@127.0.0.1:${server.port}`;
-  const client = new FencepostClient({ nodes: [url] });
+  const client = new FencepostClient({ nodes: [url], timeoutMs: 90_000 });
   onTestFinished(() => client.close());
   const call = async (name: string, ...args: string[]): Promise<string> =>
     JSON.stringify(await client.call(name, ...args));
@@ -169,6 +208,7 @@ async function writeSample(): Promise<void> {
   await run('run', port, 'cron', '--hold-at-least', '24h', '--', 'true');
   await run('backup', backup, port);
   await writeStartedOver(join(folder, 'started-over'));
+  await writeQueue(join(folder, 'queue'));
   fs.writeFileSync(sample, pack(folder));
 }
 
@@ -187,6 +227,22 @@ async function writeStartedOver(dataFolder: string): Promise<void> {
   // The sample keeps its period, so this waits for the first minute.
   await call('KLOCK', 'released', 'owner', '2000', 'WAIT', '70000');
   expect(await call('KUNLOCK', 'released', 'owner')).toBe('1');
+  await server.stop();
+}
+
+/** The server starts from a copy, so it marks its no-op. It stops before the offer expires. */
+async function writeQueue(dataFolder: string): Promise<void> {
+  const original = temporaryFolder();
+  await (await startWithClient({ dataFolder: original })).server.stop();
+  fs.cpSync(original, dataFolder, { recursive: true });
+  const { server, call } = await startWithClient({ dataFolder });
+  await call('FENCEPOST', 'END-RECOVERY');
+  for (const key of ['ended', 'kept', 'offered']) {
+    const token = await call('KLOCK', key, 'holder', `${dayMs}`);
+    if (key === 'offered') await call('KLOCK', key, 'waiter', `${dayMs}`, 'QUEUE', '0');
+    const keep = key === 'kept' ? ['KEEP', `${dayMs}`] : [];
+    expect(await call('KUNLOCK', key, 'holder', 'FINAL', `${token}`, ...keep)).toBe(1);
+  }
   await server.stop();
 }
 
