@@ -110,6 +110,7 @@ test('the JavaScript example runs, and loads no code of the server', async () =>
   const others = loaded.filter((path) => !path.startsWith('client/'));
   expect(others.sort()).toEqual([
     'base/address.js',
+    'base/candidate.js',
     'base/churn-map.js',
     'base/error-kind.js',
     'base/errors.js',
