@@ -1,3 +1,4 @@
+import asyncio
 import os
 import re
 import signal
@@ -5,6 +6,7 @@ import subprocess
 import time
 import uuid
 from contextlib import contextmanager
+from functools import wraps
 from pathlib import Path
 
 import pytest
@@ -47,6 +49,10 @@ def until(condition):
     while not condition():
         assert time.monotonic() < end
         time.sleep(0.005)
+
+
+def in_loop(test):
+    return wraps(test)(lambda **fixtures: asyncio.run(test(**fixtures)))
 
 
 def run_server(*flags):

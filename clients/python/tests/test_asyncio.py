@@ -2,11 +2,11 @@ import asyncio
 import gc
 import time
 from contextlib import aclosing, asynccontextmanager
-from functools import wraps
 
 import pytest
 import redis.asyncio
 import valkey.asyncio
+from conftest import in_loop
 
 from fencepost import LockLostError, LocksClosedError, LockTakenError
 from fencepost.asyncio import Locks
@@ -18,10 +18,6 @@ CLIENTS = {
     "valkey": lambda port: valkey.asyncio.Valkey(port=port),
     "valkey cluster": lambda port: valkey.asyncio.ValkeyCluster("127.0.0.1", port),
 }
-
-
-def in_loop(test):
-    return wraps(test)(lambda **fixtures: asyncio.run(test(**fixtures)))
 
 
 @asynccontextmanager

@@ -1,8 +1,6 @@
 """The state of one call: its options, its owner, the trust in its lease, and its events."""
 
 import math
-import os
-import socket
 import uuid
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
@@ -113,9 +111,9 @@ class Terms:
         """Returns the words for KLOCK; none for an exclusive lock."""
         return ("SHARED",) if self.shared else ("LIMIT", self.limit) if self.limit else ()
 
-    def new_owner(self) -> str:
+    def new_owner(self, process: str) -> str:
         """Rule 1. The server recognizes a standby by the two forms for candidates."""
-        parts = [socket.gethostname(), str(os.getpid())]
+        parts = [process]
         if self.label is not None:
             parts.append(f"label({self.label})")
         if self.is_candidate and self.value is None:
@@ -139,7 +137,8 @@ class Call(Routine):
 
     def __init__(self, engine: Engine, terms: Terms, hook: Hook | None) -> None:
         super().__init__(engine)
-        self.terms, self.hook, self.owner, self.began_at = terms, hook, terms.new_owner(), now()
+        self.terms, self.hook, self.began_at = terms, hook, now()
+        self.owner = terms.new_owner(engine.process)
         self.decided, self.ended = engine.new_flag(), engine.new_flag()
         self.leases: set[object] = set()  # The engine releases the lock once this is empty.
         self._unreported: list[Stage] = ["lose", "release"]

@@ -11,15 +11,17 @@ clean up still need their extensions.
 import logging
 import math
 import os
+import re
+import socket
 import sys
 import time
 from abc import ABC, abstractmethod
-from collections import Counter, deque
+from collections import deque
 from collections.abc import Callable, Generator, Sequence
 from contextvars import Context, copy_context
 from enum import IntEnum
 from functools import partial
-from heapq import heappop, heappush
+from heapq import heapify, heappop, heappush
 from itertools import count
 from typing import Any, NoReturn, Protocol
 
@@ -34,11 +36,14 @@ else:
     now = partial(time.clock_gettime, getattr(time, "CLOCK_BOOTTIME", time.CLOCK_MONOTONIC))
 
 OUTAGE_SECONDS = 5
+TICK_SECONDS = 0.005  # Timers that are closer than this share an alarm.
 _COPY_SECONDS = 0.5
 _RETRY_SECONDS = 0.1
 _COPIES_MAX = 4
 # This leaves a third of redis-py's default pool to the application.
 _CONNECTIONS_MAX = 64
+_JOINED_MAX = 64  # With half of the connections, this stays below rule 10's 100 KLOCKs.
+_PLAIN_MODULE = re.compile(r"(redis|valkey)(\.asyncio)?\.(client|connection|sentinel)")
 
 type Steps[T] = Generator[float, None, T]
 type Callback = Callable[[Any, BaseException | None], None]
@@ -88,18 +93,27 @@ class Command:
         self.copies: list[float] = []  # when each copy in flight was sent
 
 
+class _Copy:
+    def __init__(self, command: Command, group: dict[_Copy, float]) -> None:
+        self.command, self.group, self.sent_at = command, group, now()
+
+
 class Engine(ABC):
     """The routines of one `Locks` in one process. Other threads may only call `post`."""
 
     def __init__(self, client: Any) -> None:
         self.client, self.pid, self.is_closed = client, os.getpid(), False
+        self.process = f"{socket.gethostname()}:{self.pid}"
         self.routines: set[Routine] = set()
-        self.releasing = Counter[str]()
-        self._ready = deque[Routine]()
+        self.releasing: dict[str, int] = {}  # the number of releases for each name
+        self._actions, self._ready = deque[Callable[[], object]](), deque[Routine]()
+        self._is_summoned = False  # `handle` will run soon, so a new action needn't ask for that.
         self._timers: list[tuple[float, int, Routine]] = []
         self._ids, self._alarm_at, self._heard_at = count(), math.inf, 0.0
         self._queues = [deque[Command]() for _ in Rank]
-        self._in_flight: list[dict[int, float]] = [{}, {}, {}]  # by rank, the oldest first
+        # The copies of extensions, releases and others that each have a connection, and then those
+        # that have joined one of them in a pipeline. The oldest are first.
+        self._in_flight: list[dict[_Copy, float]] = [{}, {}, {}, {}]
         self._login_failure: BaseException | None = None
         self._login_due_at = 0.0
         # With TLS, a new connection costs redis-py tens of milliseconds of CPU time. So a burst
@@ -111,8 +125,8 @@ class Engine(ABC):
         self._connections_max = min(_CONNECTIONS_MAX, pool_size - self.can_subscribe)
 
     @abstractmethod
-    def post(self, action: Callable[[], object]) -> None:
-        """Has `handle` run the action soon. Never blocks, and is safe in a finalizer."""
+    def summon(self) -> None:
+        """Has `handle` run soon. Like `post`, it is safe in any thread."""
 
     @abstractmethod
     def perform(self, routine: Routine, operation: Callable[[], Any], callback: Callback) -> None:
@@ -142,16 +156,32 @@ class Engine(ABC):
         """Returns false in a forked child. A fork handler would miss uWSGI, which forks in C."""
         return os.getpid() == self.pid
 
-    def handle(self, action: Callable[[], object]) -> None:
-        """Runs an action, and then the routines that it has woken."""
-        action()
-        while self._ready:
-            self._resume(self._ready.popleft())
+    def post(self, action: Callable[[], object]) -> None:
+        """Has `handle` run the action soon. Never blocks, and is safe in a finalizer."""
+        if self.is_ours:
+            try:
+                self._actions.append(action)
+                if not self._is_summoned:
+                    self._is_summoned = True
+                    self.summon()
+            except BaseException:  # After Ctrl-C, other callers still rely on the summons.
+                self.summon()
+                raise
+
+    def handle(self, *actions: Callable[[], object]) -> None:
+        """Runs all actions and the routines that they wake, and then sends their commands."""
+        self._is_summoned = False
+        self._actions.extend(actions)
+        while self._actions:
+            self._actions.popleft()()
+            while self._ready:
+                self._resume(self._ready.popleft())
         self._dispatch()
-        if self._timers and self._timers[0][0] < self._alarm_at:
-            # A suspension stops timers, so the clock is read at least once a second.
-            self._alarm_at = min(self._timers[0][0], (time := now()) + 1)
-            self.set_alarm(max(0.005, self._alarm_at - time))  # so that timers share an alarm
+        if len(self._timers) > 4 * len(self.routines):  # Old timers keep finished calls in memory.
+            self._timers = [each for each in self._timers if each[0] == each[2].wake_at]
+            heapify(self._timers)
+        if self._timers:
+            self._tick_by(self._timers[0][0])
 
     def start(self, routine: Routine, steps: Steps[None]) -> None:
         routine.steps = steps
@@ -214,7 +244,7 @@ class Engine(ABC):
         if wake_at is None:
             self.routines.remove(routine)
             # The context holds the caller's earlier leases, whose calls have contexts too.
-            routine.context = Context()
+            routine.context, routine.wake_at = Context(), math.inf
             routine.finished.set()
         else:
             self._wake_by(routine, wake_at)
@@ -224,11 +254,17 @@ class Engine(ABC):
             routine.wake_at = wake_at
             heappush(self._timers, (wake_at, next(self._ids), routine))
 
+    def _tick_by(self, due_at: float) -> None:
+        if due_at < self._alarm_at:
+            # A suspension stops timers, so the clock is read at least once a second.
+            self._alarm_at = min(due_at, (time := now()) + 1)
+            self.set_alarm(max(TICK_SECONDS, self._alarm_at - time))
+
     def _advance(self, command: Command, time: float, until: float) -> None:
         if command.is_refused or time >= until:
             self._fail(command, is_overdue=time >= until)
         if time >= command.due_at:
-            # Thousands of places may wait for a connection, and `_send` sets their next timer.
+            # Thousands of places may wait for a connection, and `_new_copy` sets their next timer.
             is_idle = command.rank is Rank.PLACE and not command.is_sent
             command.due_at = time + (2 if is_idle else _COPY_SECONDS)
             copy_count = len([each for each in command.copies if time < each + OUTAGE_SECONDS])
@@ -273,53 +309,101 @@ class Engine(ABC):
 
     def _dispatch(self) -> None:
         """Gives free connections to queued commands. Acquisitions get at most half of them."""
+        batches: list[list[_Copy]] = []
+        pipeline: list[_Copy] = []
+        can_pipeline = sum(map(len, self._queues)) > 1 and _can_pipeline(self.client)
         for queue in filter(None, self._queues):
-            while queue and self._has_room(queue[0].rank):
-                command = queue.popleft()
-                if command.is_queued and not (command.is_abandoned or command.is_answered):
-                    self._send(command)
+            while queue:
+                # One silent command holds up its whole pipeline. An extension has no time for that,
+                # and a further copy must be able to pass.
+                command, joined = queue[0], self._in_flight[-1]
+                may_share = can_pipeline and not command.is_sent and command.rank != Rank.EXTENSION
+                joins = may_share and pipeline and len(joined) < _JOINED_MAX
+                if not (joins or self._has_room(command.rank)):
+                    break
+                queue.popleft()
+                if command.is_abandoned or command.is_answered or not command.is_queued:
+                    continue
+                if joins:
+                    pipeline.append(self._new_copy(command, joined))
+                else:
+                    group = self._in_flight[min(command.rank, Rank.OTHER)]
+                    batches.append([self._new_copy(command, group)])
+                    pipeline = batches[-1] if may_share else pipeline
+        for batch in batches:
+            self._send(batch)
 
     def _has_room(self, rank: Rank) -> bool:
-        extensions, releases, others = map(len, self._in_flight)
+        extensions, releases, others, _ = map(len, self._in_flight)
         if extensions + releases + others >= self._connections_max:
             return False
         if rank >= Rank.OTHER:
             return not others or others + 1 <= min(self._window, self._connections_max / 2)
         return rank is Rank.EXTENSION or releases + 1 <= self._window
 
-    def _send(self, command: Command) -> None:
-        copy_id, sent_at = next(self._ids), now()
+    def _new_copy(self, command: Command, group: dict[_Copy, float]) -> _Copy:
+        copy = _Copy(command, group)
+        group[copy] = sent_at = copy.sent_at
         command.is_queued, command.is_sent, command.due_at = False, True, sent_at + _COPY_SECONDS
         command.copies.append(sent_at)
         self._wake_by(command.routine, command.due_at)
-        in_flight = self._in_flight[min(command.rank, Rank.OTHER)]
-        in_flight[copy_id] = sent_at
+        return copy
+
+    def _send(self, copies: list[_Copy]) -> None:
+        first, is_alone = copies[0].command, len(copies) == 1
 
         def execute() -> Any:
             target = self.client
+            if not is_alone:
+                pipeline = target.pipeline(transaction=False)
+                for copy in copies:
+                    pipeline.execute_command(*copy.command.words)
+                return pipeline.execute(raise_on_error=False)
             # A cluster client turns repeated TRYAGAINs into this exception, which would hide a
             # recovery period. The node's own client shows the reply.
-            if type(command.failure).__name__ == "ClusterError":
-                target = _find_node_client(target, command.key)
-            return target.execute_command(*command.words)
+            if type(first.failure).__name__ == "ClusterError":
+                target = _find_node_client(target, first.key)
+            return target.execute_command(*first.words)
 
-        def receive(reply: Any, failure: BaseException | None) -> None:
-            in_flight.pop(copy_id, None)
-            command.copies.remove(sent_at)
-            if failure is None:
-                self._heard_at, self._login_failure = now(), None
-                if self._queues[command.rank] and self._heard_at < sent_at + _COPY_SECONDS:
-                    self._window += 1 / self._window
-            if command.is_answered or command.is_abandoned:
-                return
-            if failure is None:
-                command.is_answered, command.reply, command.sent_at = True, reply, sent_at
-            elif not command.is_refused:
-                command.failure, command.is_refused = failure, not is_temporary(failure)
-                command.due_at = now() + _RETRY_SECONDS
-            self.wake(command.routine)
+        def receive(result: Any, failure: BaseException | None) -> None:
+            for at, copy in enumerate(copies):
+                self._receive(copy, failure or (result if is_alone else result[at]), is_alone)
 
-        self.perform(command.routine, execute, receive)
+        self.perform(first.routine, execute, receive)
+
+    def _receive(self, copy: _Copy, result: Any, is_alone: bool) -> None:
+        command, sent_at = copy.command, copy.sent_at
+        copy.group.pop(copy, None)
+        command.copies.remove(sent_at)
+        if is_reply := not isinstance(result, BaseException):
+            self._heard_at, self._login_failure = now(), None
+            if self._queues[command.rank] and self._heard_at < sent_at + _COPY_SECONDS:
+                self._window += 1 / self._window
+        if command.is_answered or command.is_abandoned:
+            return
+        if is_reply:
+            command.is_answered, command.reply, command.sent_at = True, result, sent_at
+        elif not command.is_refused:
+            # A pipeline may have failed for another command, such as one that can't be encoded.
+            command.failure, command.is_refused = result, is_alone and not is_temporary(result)
+            command.due_at = now() + _RETRY_SECONDS
+        self.wake(command.routine)
+
+
+def _can_pipeline(client: Any) -> bool:
+    """Returns whether a pipeline is the same as single commands.
+
+    It would bypass a subclass or a hook, which may trace commands or prefix their keys, and the
+    state of a single connection. In cluster mode, one frozen node would hold up all others.
+    """
+    pool = getattr(client, "connection_pool", None)
+    send = getattr(getattr(pool, "connection_class", None), "send_command", None)
+    is_plain = all(
+        _PLAIN_MODULE.fullmatch(getattr(each, "__module__", None) or "")
+        and not hasattr(each, "__wrapped__")
+        for each in (type(client), type(pool), client.execute_command, send)
+    )
+    return is_plain and not (client.connection or getattr(client, "single_connection_client", 0))
 
 
 def _find_node_client(cluster: Any, key: str) -> Any:

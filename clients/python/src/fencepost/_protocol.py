@@ -49,6 +49,7 @@ def run_call(call: Call, listener: Listener) -> Steps[None]:
             yield now() + 1
     if may_hold:
         yield from _release(call)
+    call.last_command = None  # It refers to the call, which only the collector could then free.
 
 
 def _acquire(call: Call, listener: Listener) -> Steps[None]:
@@ -162,7 +163,8 @@ def _release(call: Call) -> Steps[None]:
         return command.reply
 
     names = terms.names if call.tokens else ()
-    engine.releasing.update(names)
+    for name in names:
+        engine.releasing[name] = engine.releasing.get(name, 0) + 1
     try:
         if call.is_held:
             keep = ("KEEP", _to_ms(terms.min_hold)) if terms.min_hold else ()
@@ -175,9 +177,8 @@ def _release(call: Call) -> Steps[None]:
             logger.warning("%s (the lock stays until it expires)", error)
     finally:
         for name in names:
-            engine.releasing[name] -= 1
-            if not engine.releasing[name]:
-                del engine.releasing[name]
+            if left := engine.releasing.pop(name) - 1:
+                engine.releasing[name] = left
 
 
 class Listener(Routine):

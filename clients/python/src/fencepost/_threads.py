@@ -11,7 +11,6 @@ import os
 import sys
 import threading
 import weakref
-from collections import deque
 from collections.abc import Callable, Generator
 from contextlib import AbstractContextManager, closing, contextmanager, suppress
 from contextvars import Context
@@ -19,7 +18,7 @@ from functools import partial
 from typing import Any, Self, Unpack, cast
 
 from fencepost._calls import Call, Holder, Hook, Names, Options, Terms
-from fencepost._engine import Callback, Client, Engine, Routine, Steps, now
+from fencepost._engine import TICK_SECONDS, Callback, Client, Engine, Routine, Steps, now
 from fencepost._errors import LockCancelledError, LocksClosedError, NestedLockError
 from fencepost._inbox import Bell, Inbox
 from fencepost._lease import JOIN_ADVICE, BaseLease, find_block
@@ -256,7 +255,6 @@ class _ThreadEngine(Engine):
         self.listener = Listener(self, lambda pubsub: pubsub.close())
         self._cancels: dict[Call, threading.Event] = {}
         self._mutex = threading.Lock()
-        self._actions = deque[Callable[[], object]]()
         # None asks a worker to look for actions.
         self._jobs = Inbox[Callable[[], object] | None]()
         self._alarms = Inbox[float]()
@@ -270,10 +268,8 @@ class _ThreadEngine(Engine):
     def is_alive(self) -> bool:
         return self.is_ours and not self._has_ended
 
-    def post(self, action: Callable[[], object]) -> None:
-        if self.is_ours:
-            self._actions.append(action)
-            self._jobs.put(None)
+    def summon(self) -> None:
+        self._jobs.put(None)
 
     def perform(self, routine: Routine, operation: Callable[[], Any], callback: Callback) -> None:
         context = routine.context.copy()
@@ -343,8 +339,11 @@ class _ThreadEngine(Engine):
         """Handles the posted actions, and returns the next job for this worker."""
         self._stay_out_of_child()
         with self._mutex:
-            while self._actions:
-                self.handle(self._actions.popleft())
+            self.handle()
+            # The worker with the next reply, or else the timer, sends the new commands together.
+            if sum(map(len, self._in_flight)) >= 4 and now() < self._heard_at + TICK_SECONDS:
+                self._is_summoned = True
+                self._tick_by(now() + TICK_SECONDS)
             jobs, self._new_jobs = self._new_jobs, []
             self._job_count += len(jobs) - has_finished_job
             with suppress(RuntimeError, OSError):  # The jobs then wait for a worker.
@@ -365,7 +364,9 @@ class _ThreadEngine(Engine):
                 seconds = self._alarms.get(bell, seconds)
             except TimeoutError:
                 seconds = None
-                self.post(self.tick)
+                self._stay_out_of_child()
+                self._actions.append(self.tick)
+                self.summon()
 
     def _stay_out_of_child(self) -> None:
         """gevent's threads survive a fork. If such a thread ended, Python would print an error."""
@@ -393,9 +394,9 @@ def _is_in_finalizer() -> bool:
     """A finalizer interrupts any code, which may hold a mutex that the release needs."""
     if isinstance(sys.exception(), GeneratorExit) or sys.is_finalizing():
         return True
-    frame = inspect.currentframe()
+    frame, finalize = inspect.currentframe(), weakref.finalize.__call__.__code__
     while frame:
-        if frame.f_code.co_name == "__del__" or frame.f_code is weakref.finalize.__call__.__code__:
+        if frame.f_code.co_name == "__del__" or frame.f_code is finalize:
             return True
         frame = frame.f_back
     return isinstance(threading.current_thread(), _EngineThread)

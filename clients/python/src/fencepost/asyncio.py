@@ -217,12 +217,11 @@ class _LoopEngine(Engine):
             return False
         return task is not None and task.get_loop() is self._loop
 
-    def post(self, action: Callable[[], object]) -> None:
+    def summon(self) -> None:
         with suppress(RuntimeError):  # The loop is closed.
-            if self.is_ours:
-                # A task's loop is awake, which saves the system calls that wake it.
-                call = self._loop.call_soon if self._is_in_task else self._loop.call_soon_threadsafe
-                call(self.handle, action, context=self._context)
+            # A task's loop is awake, which saves the system calls that wake it.
+            call = self._loop.call_soon if self._is_in_task else self._loop.call_soon_threadsafe
+            call(self.handle, context=self._context)
 
     def perform(self, routine: Routine, operation: Callable[[], Any], callback: Callback) -> None:
         async def run() -> Any:
