@@ -5,7 +5,6 @@ import (
 	"errors"
 	"math"
 	"slices"
-	"sync"
 	"sync/atomic"
 	"time"
 
@@ -28,11 +27,8 @@ type sender struct {
 	refusedLogin atomic.Pointer[refusal]
 	// Acquisitions and releases each get less than half of the pool, so extensions don't queue
 	// behind them. Lookups count as acquisitions.
-	acquisitions, releases, extensions lane
+	acquisitions, releases, extensions *lane
 }
-
-// A lane holds one element for each copy in flight, so its capacity limits them.
-type lane chan struct{}
 
 type answer struct {
 	reply  any // nil for the server's nil
@@ -46,9 +42,9 @@ type refusal struct {
 }
 
 func newSender(client redis.UniversalClient) *sender {
-	width := min(100, max(1, (poolSize(client)-1)/2))
-	s := &sender{client: client, acquisitions: make(lane, width), releases: make(lane, width)}
-	s.extensions = make(lane, math.MaxInt32)
+	width := min(laneCopiesMax, max(1, (poolSize(client)-1)/2))
+	s := &sender{client: client, acquisitions: newLane(width), releases: newLane(width)}
+	s.extensions = newLane(math.MaxInt32)
 	s.heardAt.Store(new(time.Time))
 	return s
 }
@@ -71,12 +67,13 @@ func poolSize(client redis.UniversalClient) int {
 // ask returns the first reply to any copy of the command. Its error is ErrOutage at the given time,
 // ErrRefused, or that of ctx. It never waits for go-redis, which by default ignores a context while
 // it reads from a frozen node.
-func (s *sender) ask(ctx context.Context, via lane, until time.Time, words ...any) answer {
+func (s *sender) ask(ctx context.Context, via *lane, until time.Time, words ...any) answer {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	answers := make(chan answer)
 	var inFlight []time.Time
 	var dueAt time.Time // of the next copy; zero before the first
+	var wasSentAlone bool
 	var failure error
 	var closedAt time.Time // of the last redis.ErrClosed
 	beganAt := now()
@@ -86,7 +83,7 @@ func (s *sender) ask(ctx context.Context, via lane, until time.Time, words ...an
 			if late := t.Sub(wakeAt); late > time.Second {
 				until = until.Add(late) // A pause of this process is no outage.
 			}
-			if dueAt.IsZero() { // Neither is a wait for the lane while other commands get replies.
+			if !wasSentAlone { // Neither is a wait behind other commands while some get replies.
 				until = later(until, s.heardAt.Load().Add(outageTime))
 			}
 		}
@@ -97,15 +94,17 @@ func (s *sender) ask(ctx context.Context, via lane, until time.Time, words ...an
 			return answer{err: outage(failure)}
 		}
 		inFlight = slices.DeleteFunc(inFlight, func(at time.Time) bool { return t.Sub(at) > outageTime })
-		var entrance lane
+		var entrance gate
 		pause := until.Sub(t)
 		switch {
 		case t.Before(dueAt):
 			pause = min(pause, dueAt.Sub(t))
 		case len(inFlight) >= copiesMax:
 			pause = min(pause, copyPause)
+		case dueAt.IsZero() && s.mayBatch(via):
+			entrance = via.batched
 		default:
-			entrance = via
+			entrance = via.connections
 		}
 		wakeAt = t.Add(pause)
 		select {
@@ -115,7 +114,8 @@ func (s *sender) ask(ctx context.Context, via lane, until time.Time, words ...an
 			}
 			sentAt := now()
 			inFlight, dueAt = append(inFlight, sentAt), sentAt.Add(copyPause)
-			go s.sendCopy(ctx, via, sentAt, words, answers)
+			wasSentAlone = entrance == via.connections
+			go s.sendCopy(ctx, via, entrance, sentAt, words, answers)
 		case a := <-answers:
 			if a.err == nil {
 				return a
@@ -139,6 +139,14 @@ func (s *sender) ask(ctx context.Context, via lane, until time.Time, words ...an
 	return answer{err: ctx.Err()}
 }
 
+// mayBatch returns whether a first copy may share a pipeline. Replies come in order, so a command
+// for a partition without a leader holds up its whole batch. That's why extensions and repetitions
+// go alone. A cluster's pipeline would also wait for its slowest node.
+func (s *sender) mayBatch(via *lane) bool {
+	_, hasOneNode := s.client.(*redis.Client)
+	return hasOneNode && via != s.extensions
+}
+
 // reloadSlots makes a cluster client look for a new leader, which it would do only once a minute.
 func (s *sender) reloadSlots(ctx context.Context) {
 	if cluster, ok := s.client.(interface{ ReloadState(context.Context) }); ok {
@@ -147,17 +155,20 @@ func (s *sender) reloadSlots(ctx context.Context) {
 }
 
 func (s *sender) sendCopy(
-	ctx context.Context, via lane, sentAt time.Time, words []any, answers chan<- answer,
+	ctx context.Context, via *lane, entrance gate, sentAt time.Time, words []any, answers chan<- answer,
 ) {
-	leave := sync.OnceFunc(func() { <-via })
-	timer := time.AfterFunc(outageTime, leave) // The client may wait for a frozen node for ever.
+	leave := entrance.stay()
 	// A hook may rewrite the arguments in place.
 	command := redis.NewCmd(ctx, slices.Clone(words)...)
 	if words[0] == "KMLOCK" || words[0] == "KMUNLOCK" {
 		command.SetFirstKeyPos(2)
 	}
-	a := answer{sentAt: sentAt, err: s.client.Process(ctx, command)}
-	timer.Stop()
+	a := answer{sentAt: sentAt}
+	if entrance == via.batched {
+		a.err = via.process(ctx, s.client.(*redis.Client), command)
+	} else {
+		a.err = s.client.Process(ctx, command)
+	}
 	if a.err == nil || isNilReply(a.err) {
 		a.reply, a.err = command.Val(), nil
 		s.heardAt.Store(new(now()))
