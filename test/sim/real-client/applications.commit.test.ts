@@ -34,7 +34,8 @@ describe('negative control:', () => {
     ending: ignore,
     released: ignore,
   };
-  const holdOptions = { scheduler, events, excuses, wasFlawlessSince: () => true };
+  const facts = { wasFlawlessSince: () => true, isForcing: () => false };
+  const holdOptions = { scheduler, events, excuses, ...facts };
   const grantOf = (owner: string, trustedMs: number, token = 1): Grant => {
     const tokens = new Map([['job', token]]);
     const lock = { owner, token, tokens, trustedMs, signal: new AbortController().signal };
@@ -77,6 +78,15 @@ describe('negative control:', () => {
     const checkResult = new HoldChecker(holdOptions).expectResult(grantOf('a', 100));
     expect(() => checkResult(true)).not.toThrow();
     expect(() => checkResult(false)).toThrow('a release returns whether');
+  });
+
+  test('a release may report a force of its own lock before that is committed', () => {
+    const releaseDuringForce = (place: string) => () => {
+      const checker = new HoldChecker({ ...holdOptions, isForcing: (each) => each === place });
+      checker.expectResult(grantOf('a', 100))(false);
+    };
+    expect(releaseDuringForce('job')).not.toThrow();
+    expect(releaseDuringForce('other')).toThrow('a release returns whether');
   });
 
   test("a force concerns only the lease with its token, and not its owner's next one", () => {

@@ -113,7 +113,8 @@ export class Applications {
       ending: (hold) => blame.ending(hold),
       released: (hold) => blame.released(hold),
     };
-    this.holds = new HoldChecker({ scheduler, events, excuses, wasFlawlessSince });
+    const isForcing = (place: string): boolean => this.faults.isForcing(place);
+    this.holds = new HoldChecker({ scheduler, events, excuses, wasFlawlessSince, isForcing });
   }
 
   get counts(): ApplicationCounts {

@@ -3,7 +3,7 @@ import { aftermathMicros } from '../checkers/health-watch.ts';
 import type { World } from '../world/world.ts';
 import type { Application } from './application.ts';
 import type { Applications, ApplicationsOptions } from './applications.ts';
-import type { Key } from './hold-checker.ts';
+import { type Key, placeOf } from './hold-checker.ts';
 import type { SimConnection } from './sim-connection.ts';
 
 /** The faults of applications and their connections. `Nemesis` injects those of the nodes. */
@@ -47,6 +47,8 @@ export class ClientFaults {
   readonly #troubledUntilMicros = new Map<string, number>();
   /** By the name of the application and the node. */
   readonly #stalledUntilMicros = new Map<string, number>();
+  /** The places of the forces that have no reply yet. */
+  readonly #forcing: string[] = [];
   #diedAtMicros = Number.NEGATIVE_INFINITY;
 
   constructor(world: World, applications: Applications, options: ApplicationsOptions) {
@@ -106,10 +108,19 @@ export class ClientFaults {
     trace(`an operator forces ${key} in database ${db}`);
     const socket = port.open({ id: 0, prng, address: '10.0.1.1:10000' }, nodeId, {});
     socket.send(['SELECT', String(db)], ({ kind }) => {
-      if (kind === 'error') socket.close();
-      else socket.send(['KFORCE', key, 'a test'], () => socket.close());
+      if (kind === 'error') return socket.close();
+      const place = placeOf({ db, key });
+      this.#forcing.push(place);
+      socket.send(['KFORCE', key, 'a test'], () => {
+        this.#forcing.splice(this.#forcing.indexOf(place), 1);
+        socket.close();
+      });
     });
     return true;
+  }
+
+  isForcing(place: string): boolean {
+    return this.#forcing.includes(place);
   }
 
   #next(): void {

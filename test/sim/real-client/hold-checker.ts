@@ -55,6 +55,8 @@ export interface HoldCheckerOptions {
   readonly excuses: ExcuseCounts;
   /** Returns whether the cluster and this holder have had no fault since then. */
   readonly wasFlawlessSince: (holderName: string, sinceMicros: number) => boolean;
+  /** Returns whether an operator's force of this place has no reply yet. */
+  readonly isForcing: (place: string) => boolean;
 }
 
 /** Returns the earliest time at which the log time can reach a value. */
@@ -156,7 +158,7 @@ export class HoldChecker {
   }
 
   /** Called just before `release`. Returns the check of its result. */
-  expectResult({ lock, holder }: Grant): (wasHeld: boolean) => void {
+  expectResult({ lock, holder, names }: Grant): (wasHeld: boolean) => void {
     const { owner } = lock;
     const sinceMicros = this.#scheduler.nowMicros;
     const trustedUntilMicros = sinceMicros + 1_000 * lock.trustedMs;
@@ -167,6 +169,8 @@ export class HoldChecker {
       const describe = (): string => `${owner} gets ${wasHeld}`;
       if (wasHeld) check(!wasForced, tellsTruth, describe);
       if (wasHeld || this.#findForce(lock) !== undefined) return;
+      // A release that frees nothing replies early, so the force may not be committed yet.
+      if (names.some(this.#options.isForcing)) return;
       // After a restart or a snapshot, a leader doesn't know the reply to an earlier copy.
       check(!this.#options.wasFlawlessSince(holder.name, sinceMicros), tellsTruth, describe);
       this.#options.excuses.releaseForgotten += 1;
