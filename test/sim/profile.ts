@@ -392,15 +392,17 @@ function fieldsOf(focus: Focus, drawn: Profile, prng: Prng): ProfileFields {
 
 /** Order counts only without faults, so a quarter of these runs have none in the cluster. */
 function drawQueueFields(prng: Prng): ProfileFields {
+  const isCalm = prng.oneIn(4);
   return {
     ...noClients,
-    ...(prng.oneIn(4) && { faults: [], hasClockTokens: false }),
+    ...(isCalm && { faults: [], hasClockTokens: false }),
     clientCount: 1,
     asyncClientCount: prng.oneIn(4) ? 1 : 0,
     queueClientCount: 3,
     keyCount: 1,
     partitionCount: prng.pick([1, 1, 1, 2]),
-    safetyMs: 10_000,
+    // Starvation shows only after five seconds in which no process has had trouble.
+    safetyMs: isCalm ? 25_000 : 10_000,
     faultEveryMs: prng.pick([500, 1_000, 2_000]),
     thinkMs: prng.pick([400, 1_000]),
     ttlMsMax: prng.pick([300, 2_000]),
