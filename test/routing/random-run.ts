@@ -1,4 +1,5 @@
 import { limits } from '../../src/base/limits.ts';
+import { timing } from '../../src/base/timing.ts';
 import { Prng } from '../harness/prng.ts';
 import { type Answer, type Client, plainReply } from '../harness/small-client.ts';
 import { SmallCluster, tickMs } from '../harness/small-cluster.ts';
@@ -49,7 +50,7 @@ export class Run {
   leaderChanges = 0;
   /** The error replies that came before the deadline of their command. */
   readonly earlyErrors: string[] = [];
-  readonly #deadlinesMs = new Map<Answer, number>();
+  readonly #sentAtMs = new Map<Answer, number>();
   readonly #leaders = new Map<number, number>();
 
   constructor(seed: number) {
@@ -151,18 +152,20 @@ export class Run {
   }
 
   #watch(answer: Answer): Answer {
-    this.#deadlinesMs.set(answer, this.cluster.timeMs + limits.leaderWaitMs - tickMs);
+    this.#sentAtMs.set(answer, this.cluster.timeMs);
     return answer;
   }
 
   /** Runs before each tick, so that it sees a reply at the time at which it came. */
   #findEarlyErrors(): void {
-    for (const [answer, deadlineMs] of this.#deadlinesMs) {
+    for (const [answer, sentAtMs] of this.#sentAtMs) {
       const { isDone, reply } = answer;
       if (!isDone) continue;
-      this.#deadlinesMs.delete(answer);
-      if (reply.kind === 'error' && this.cluster.timeMs < deadlineMs)
-        this.earlyErrors.push(reply.text);
+      this.#sentAtMs.delete(answer);
+      if (reply.kind !== 'error') continue;
+      // A command that waits for a leader is late before it times out.
+      const waitMs = reply.text.startsWith('LATE ') ? timing.lateMs : limits.leaderWaitMs;
+      if (this.cluster.timeMs < sentAtMs + waitMs - tickMs) this.earlyErrors.push(reply.text);
     }
   }
 
