@@ -20,6 +20,7 @@ import redis.clients.jedis.UnifiedJedis;
 import redis.clients.jedis.args.Rawable;
 import redis.clients.jedis.exceptions.JedisDataException;
 import redis.clients.jedis.exceptions.JedisValidationException;
+import redis.clients.jedis.executors.DefaultCommandExecutor;
 import redis.clients.jedis.params.LPosParams;
 import redis.clients.jedis.util.Pool;
 import redis.clients.jedis.util.SafeEncoder;
@@ -64,7 +65,21 @@ record Client(UnifiedJedis jedis) {
    * and an unknown client may choose a node for each command too.
    */
   boolean canPipeline() {
-    return !(jedis instanceof RedisClusterClient) && !pools().isEmpty();
+    return hasPlainExecutor() && !(jedis instanceof RedisClusterClient) && !pools().isEmpty();
+  }
+
+  /**
+   * A pipeline bypasses the client's executor, and a custom one may prefix keys or choose the
+   * database. Jedis has no getter for this protected field.
+   */
+  private boolean hasPlainExecutor() {
+    try {
+      var field = UnifiedJedis.class.getDeclaredField("executor");
+      var executor = field.trySetAccessible() ? field.get(jedis) : null;
+      return executor != null && executor.getClass() == DefaultCommandExecutor.class;
+    } catch (ReflectiveOperationException unknownVersion) {
+      return false;
+    }
   }
 
   /** Returns each command's reply, or the Throwable with which it has failed. */

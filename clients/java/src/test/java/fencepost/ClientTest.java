@@ -22,11 +22,13 @@ import org.junit.jupiter.api.Test;
 import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.EnumSource;
 import org.junit.jupiter.params.provider.ValueSource;
+import redis.clients.jedis.CommandObject;
 import redis.clients.jedis.DefaultJedisClientConfig;
 import redis.clients.jedis.RedisClient;
 import redis.clients.jedis.RedisClusterClient;
 import redis.clients.jedis.RedisSentinelClient;
 import redis.clients.jedis.UnifiedJedis;
+import redis.clients.jedis.executors.CommandExecutor;
 import redis.clients.jedis.params.SetParams;
 import redis.clients.jedis.util.PrefixedKeyArgumentPreProcessor;
 import redis.clients.jedis.util.SafeEncoder;
@@ -140,6 +142,37 @@ class ClientTest {
       assertThrows(LockException.Refused.class, () -> Sender.await(answers.get(1)));
       assertNull(Sender.await(answers.get(2)).reply());
       assertEquals(borrowedCount + 1, client.getPool().getBorrowedCount());
+    }
+  }
+
+  @Test
+  void noCommandBypassesCustomExecutor() throws Exception {
+    var elsewhere = SHARED.connect(DefaultJedisClientConfig.builder().database(3), 8);
+    var executor = new CommandExecutor() {
+      @Override
+      public <T> T executeCommand(CommandObject<T> command) {
+        return elsewhere.executeCommand(command);
+      }
+
+      @Override
+      public void close() {
+        elsewhere.close();
+      }
+    };
+    var builder = RedisClient.builder().hostAndPort(SHARED.address).commandExecutor(executor);
+    try (var client = builder.build();
+        var locks = new Locks(client)) {
+      var keys = List.of(name + 1, name + 2);
+      keys.forEach(key -> client.set(key, "rival"));
+      var commands = keys.stream().map(key -> Client.command("KLOCK").key(key).add("me").add(9000));
+      List<CompletableFuture<Sender.Answer>> answers;
+      synchronized (locks.sender) { // No worker can start meanwhile.
+        answers = commands.map(command -> locks.sender.ask(
+            Sender.Kind.ACQUISITION, name, LockOptions.NEVER_MS, command)).toList();
+      }
+      for (var answer : answers) {
+        assertNull(Sender.await(answer).reply());
+      }
     }
   }
 
