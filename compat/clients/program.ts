@@ -75,7 +75,11 @@ export class Program {
       this.#holders.set(name, caller);
       await this.#work(caller, name, performance.now() + (isLong ? longJobMs : shortJobMs));
       this.#holders.delete(name);
+      const sinceMs = performance.now();
       await caller.end('finish');
+      // A package gives a release up after ten seconds, and the next waits then fail.
+      const isSlow = performance.now() - sinceMs > 9_000;
+      if (isSlow) this.problems.add(`${driver.settings.name}: a release took over 9 s`);
     }
     const ending = await caller.ended;
     this.figures[columnOf(ending, { isLong, hasBegun: caller.hasToken })] += 1;

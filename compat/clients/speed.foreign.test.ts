@@ -9,7 +9,7 @@ import type { Form } from './form.ts';
 import { prepareForms } from './forms.ts';
 
 /*
- * The benchmark of each package beside its library's usual lock on a Redis that syncs. It prints
+ * The benchmark of each package against its library's usual lock on a Redis that syncs. It prints
  * a Markdown table, and doesn't judge it. `npm run bench -- --client` measures TypeScript.
  */
 
