@@ -8,7 +8,7 @@ import type { FailoverResult } from './failover.ts';
 import { type JavaResults, javaLines } from './java.ts';
 import { type LightRow, lightLoadLines } from './light-load.ts';
 import type { BenchOptions } from './options.ts';
-import { reconnectCount } from './reconnects.ts';
+import { reconnectCounts } from './reconnects.ts';
 import { failoverLines } from './report.ts';
 import { syncDelayMs } from './slow-disk.ts';
 import { busyLock, sharedConnections, type Use } from './target-pairs.ts';
@@ -212,8 +212,8 @@ const slowPairRows: readonly ComparedRow[] = [
 ];
 
 const reconnectRows: readonly ComparedRow[] = [
-  ['reconnects', `${format(reconnectCount)} reconnects`, 'elapsedMs'],
-  ['reconnects-tls', `${format(reconnectCount)} reconnects with TLS`, 'elapsedMs'],
+  ['reconnects', `${format(reconnectCounts.plain)} reconnects`, 'elapsedMs'],
+  ['reconnects-tls', `${format(reconnectCounts.tls)} reconnects with TLS`, 'elapsedMs'],
 ];
 
 const otherRows: readonly ComparedRow[] = [

@@ -11,7 +11,8 @@ import { scaled, type Trial, type TrialSetting, untilKeyCount } from './target-t
 
 /* A pool of clients connects at once to a saturated server, as after a failover. */
 
-export const reconnectCount = 3_000;
+/** On two cores, 3,000 handshakes and their retries can take longer than `stormMsMax`. */
+export const reconnectCounts = { plain: 3_000, tls: 500 };
 
 const host = '127.0.0.1';
 /** As in Jedis. It covers the connection and the first reply. */
@@ -22,9 +23,9 @@ const stormMsMax = 120_000;
 /** The length of a measurement is the time for which the load runs before the clients connect. */
 export async function reconnectTrial(setting: TrialSetting, usesTls: boolean): Promise<Trial> {
   const { entrant, folder } = setting;
-  const count = scaled(reconnectCount, setting);
+  const count = scaled(reconnectCounts[usesTls ? 'tls' : 'plain'], setting);
   // An attempt that has timed out counts against the limit until the server notices its end.
-  const args = count > reconnectCount ? ['--maxclients', `${3 * count}`] : [];
+  const args = count > reconnectCounts.plain ? ['--maxclients', `${3 * count}`] : [];
   const { server, tlsPort, caFile, close } = await startTlsTarget({ ...entrant, folder, args });
   const secureContext = createSecureContext({ ca: readFileSync(caFile) });
   const open = (): Socket =>
