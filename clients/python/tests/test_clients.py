@@ -135,6 +135,20 @@ def test_temporary_errors_of_each_library_cost_no_lease(server, name, events, li
     assert not server.admin.exists(name)
 
 
+def test_race_for_the_nodes_of_a_cluster_client_is_temporary(server, name):
+    no_primary = valkey.exceptions.ValkeyClusterException("No primary nodes found in the cluster")
+    no_primary.__context__ = IndexError("list index out of range")
+    failures = [no_primary, KeyError(1234)]
+
+    def fail(_words):
+        if failures:
+            raise failures.pop()
+
+    client = spy_on(valkey.Valkey(port=server.port), fail)
+    with client, Locks(client) as locks, locks.hold(name):
+        assert not failures
+
+
 def test_wrong_password_is_no_outage_while_the_library_repeats_the_login(server, name):
     wrong = {"username": "nobody", "password": "wrong", "retry": Retry(ConstantBackoff(7), 1)}
     clients = [

@@ -65,6 +65,9 @@ def is_temporary(error: BaseException) -> bool:
         return is_temporary(cause) if cause else "same key slot" not in text
     if "the server has recovered" in text or _SENTINEL_REFUSAL.search(text):
         return False
+    # Suppose that one thread replaces a cluster client's nodes while another one looks a node up.
+    if isinstance(error, LookupError):
+        return True
     if classes & _TEMPORARY_CLASSES or isinstance(error, OSError):
         return not _REJECTED_CERTIFICATE.search(text)
     return bool(_TEMPORARY_REPLY.match(text))
