@@ -89,6 +89,16 @@ describe('negative control:', () => {
     expect(releaseDuringForce('other')).toThrow('a release returns whether');
   });
 
+  test('a force concerns only the next change of its entry', () => {
+    const checker = new HoldChecker(holdOptions);
+    const place = { db: 0, key: 'job' };
+    const lease = { ...place, type: 'string', value: 'a', token: 1, expiresAtMs: 2_000 };
+    const force = [{ kind: 'force' }, { kind: 'delete', db: 0, key: 'other' }];
+    const effects = [{ kind: 'put', lease }, ...force, { kind: 'delete', ...place }];
+    checker.committed(effects as never, 0, () => 0);
+    expect(() => checker.expectResult(grantOf('a', 100))(false)).toThrow('a release returns');
+  });
+
   test("a force concerns only the lease with its token, and not its owner's next one", () => {
     const checker = new HoldChecker(holdOptions);
     const place = { db: 0, key: 'job' };

@@ -125,7 +125,10 @@ export class BlameChecker {
       return sentAtMicros < ended.atMicros && settledAtMicros >= ended.atMicros;
     });
     // The release of a chosen owner can't ask first, because it might then find a later lease.
-    const mayBeSentLate = ended.owner.endsWith(':chosen') && heldUntilMicros !== undefined;
+    // Neither can one that must stop a copy of the wait on a connection that has broken.
+    const hasLostWait = requests.filter(({ args }) => args.includes('WAIT')).length > 1;
+    const cannotAsk = ended.owner.endsWith(':chosen') || hasLostWait;
+    const mayBeSentLate = cannotAsk && heldUntilMicros !== undefined;
     const sinceMicros = heldUntilMicros ?? ended.atMicros;
     const hadFault = !wasFlawlessSince(sinceMicros) || !wasSparedSince(ended.owner, sinceMicros);
     check(hadFault && (wasInFlight || mayBeSentLate), blamesNoOther, describe);

@@ -184,9 +184,13 @@ export class HoldChecker {
 
   /** @param timeMs the log time of the effects */
   committed(effects: readonly AppliedEffect[], timeMs: number, clock: LogClock): void {
-    const isForced = effects.some(({ kind }) => kind === 'force');
+    let followsForce = false;
     for (const effect of effects) {
+      followsForce ||= effect.kind === 'force';
       if (!isKeyEffect(effect) || keyOf(effect).db >= limits.databaseCount) continue;
+      // An entry has the effects of many commands, and a force concerns only the next change.
+      const isForced = followsForce;
+      followsForce = false;
       const { db, key } = keyOf(effect);
       const place = placeOf({ db, key });
       const lease = leaseAfter(effect);
