@@ -20,7 +20,7 @@ describe.skipIf(lacks('redis'))('the rows of --targets', () => {
     ['redis-always', true],
   ] as const)('connect all clients to a saturated %s (TLS: %s)', async (kind, usesTls) => {
     const entrant = { name: 'Fencepost', kind } as const;
-    const setting = { entrant, folder: await createFolder(), scale: 0.005 };
+    const setting = { entrant, folder: await createFolder(), scale: usesTls ? 0.03 : 0.005 };
     const trial = await reconnectTrial(setting, usesTls);
     onTestFinished(() => trial.close());
     expect((await trial.measure(1_000)).attemptCount).toBeGreaterThanOrEqual(15);
