@@ -100,10 +100,11 @@ export class Places {
    * @param park queues a new place
    */
   renew(refused: Request, call: QueueCall, park: (it: WaitingRequest) => void): Reply | undefined {
-    const { keyspace } = this.#context;
+    const { keyspace, queue } = this.#context;
     const name = nameOf(call);
     let place = this.#byName.get(name);
     let ticket = this.#findTicket(call);
+    const isKnown = place !== undefined;
     if (place !== undefined) {
       const own = place.request.ticket;
       // A copy without a ticket may have been the first to reach a new leader.
@@ -114,8 +115,13 @@ export class Places {
         place = undefined;
       }
     }
-    place ??= this.#add({ name, call, refused, ticket }, park);
-    if (place === undefined) return undefined;
+    if (place === undefined) {
+      place = this.#add({ name, call, refused, ticket }, park);
+      if (place === undefined) return undefined;
+      // The pollers' turn may have refused the request, and ended when the old place left.
+      const queues = isKnown ? queue.queuesOf(place.request.work.requestId) : [];
+      for (const each of queues) queue.checkAgain(each);
+    }
     const againMs = this.#againMsOf(place);
     this.#noteHeard(place);
     this.#setDue(place, keyspace.nowMs + againMs + timing.placeGraceMs);

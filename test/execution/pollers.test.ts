@@ -205,6 +205,15 @@ describe("the pollers' turn", () => {
     expect(say('KLOCK a late 60000 WAIT 60000').reply.kind).toBe('integer');
   });
 
+  test.for(['KLOCK a', 'KMLOCK 2 b a'])('ends if the only place is replaced: %s', (lock) => {
+    const place = `${lock} next 60000 QUEUE 0`;
+    const { say } = setUp(place, poll);
+    expect(plainReply(say('GET a'))).toBeNull();
+    say(`${place} NOTIFY __fencepost__:wake:1`);
+    expect(plainReply(say('KLOCK a late 60000 WAIT 60000'))).toBe('waits');
+    expect(plainReply(say('GET a'))).toBe('next');
+  });
+
   test('ends with a failover', () => {
     const { cluster, next } = setUp(wait, poll);
     cluster.kill(1);
