@@ -9,7 +9,7 @@ import { measureInRotation } from './in-turns.ts';
 import type { BenchOptions } from './options.ts';
 import { startTarget } from './target.ts';
 import { medianText, ratioText, type Sample } from './target-results.ts';
-import { warmUp } from './targets.ts';
+import { warmUp } from './warm-up.ts';
 import { findLeaderPort, startZooKeeperGroup, usualHeapMib } from './zookeeper-target.ts';
 
 /* `--java` compares the Java package with Curator and Redisson, each in a JVM of its own. */
@@ -60,7 +60,12 @@ export async function measureJava(
   const results: JavaResults[number][] = [];
   for (const load of loads) {
     const count = Math.max(1, warmupCount * (load === loads[0] ? 1 : laterWarmupShare));
-    for (const { measure } of applications) await warmUpJvm((ms) => measure(load, ms), count);
+    const warming = applications.map(({ measure }) => ({
+      measure: (ms: number) => measure(load, ms),
+      count,
+      isCompiling,
+    }));
+    await warmUp(warming, Math.min(2_000, Math.ceil(count)));
     const all = await measureInRotation(applications, rounds, (each) => each.measure(load, stepMs));
     const measured = applications.map(({ name }, at) => ({ name, samples: all[at] ?? [] }));
     // Rates that rise from round to round show that the warm-up was too short.
@@ -86,12 +91,8 @@ export function javaLines(results: JavaResults): readonly (readonly string[])[] 
   return [['load', 'library', 'pairs/s', 'CPU µs of the application', 'ratio'], ...lines];
 }
 
-/** Runs `count` pairs, and up to twice as many more while the JVM still compiles. */
-async function warmUpJvm(measure: (ms: number) => Promise<Sample>, count: number): Promise<void> {
-  const stepMs = Math.min(2_000, Math.ceil(count));
-  await warmUp({ measure }, { count, stepMs });
-  const isWarm = ({ compilerCores = 0 }: Sample): boolean => compilerCores < compilerCoresMax;
-  await warmUp({ measure }, { count: 2 * count, stepMs, isWarm });
+function isCompiling({ compilerCores = 0 }: Sample): boolean {
+  return compilerCores >= compilerCoresMax;
 }
 
 /** Compiles the package and the application into `folder`, and returns the class path. */

@@ -67,7 +67,7 @@ export const usage = `npm run bench -- [options]
 
   --seconds N          length of each measurement (3; in the parts of --docs, 2)
   --connections A,B,…  connections with one request in flight each (1,50,200)
-  --rounds N           number of rounds; results are medians (5)
+  --rounds N           number of rounds; results are medians (5; in the parts of --docs, 9)
   --warmup N           operations before each row of the parts of --docs (45000)
   --leases N           leases in the recovery measurement, 0 skips it (1000000)
   --json FILE          write all results to a file
@@ -259,8 +259,8 @@ const full = {
 const forwarded = { ...full, seconds: 1.5, rounds: 8 };
 /** Linux counts CPU time in steps of 10 ms, which is 0.2 % of five seconds. */
 const waits = { ...full, seconds: 5 };
-/** Keeps a run of `--docs` to about half an hour. */
-const docs = { ...full, seconds: 2, kills: 10, idleSeconds: 10 };
+/** Many short rounds repeat better than a few long ones, if the machine's speed varies. */
+const docs = { ...full, seconds: 2, rounds: 9, kills: 10, idleSeconds: 10 };
 const quick = {
   seconds: 0.3,
   connections: '1,50',

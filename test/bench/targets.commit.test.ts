@@ -13,7 +13,7 @@ import {
 } from './pages.ts';
 import { parseRedisBenchmark } from './redis-benchmark.ts';
 import { findRatio, findVerdict } from './target-results.ts';
-import { warmUp } from './targets.ts';
+import { warmUp } from './warm-up.ts';
 
 test('--rows selects rows of --targets, and rejects unknown ones', () => {
   const options = parseOptions(['--rows', 'leader,list', '--compare', 'old']);
@@ -72,8 +72,19 @@ test.each([
   [100, 60],
 ])('a warm-up of 3,000 operations at %i per second takes %i steps', async (perSecond, steps) => {
   const measure = vi.fn(async () => ({ perSecond, cpuMicros: 1 }));
-  await warmUp({ measure }, { count: 3_000, stepMs: 500 });
+  await warmUp([{ measure, count: 3_000 }], 500);
   expect(measure).toHaveBeenCalledTimes(steps);
+});
+
+test('a warm side takes short steps until the last one has finished compiling', async () => {
+  const steps: string[] = [];
+  const measureOf = (name: string) => async (ms: number) => {
+    steps.push(`${name} ${ms}`);
+    return { perSecond: 1_000, cpuMicros: 1 };
+  };
+  const quick = { measure: measureOf('quick'), count: 500 };
+  await warmUp([quick, { measure: measureOf('slow'), count: 500, isCompiling: () => true }], 500);
+  expect(steps.join()).toBe('quick 500,slow 500,quick 100,slow 500,quick 100,slow 500');
 });
 
 test("the README reports the gaps and errors of Fencepost's failovers only", () => {

@@ -13,7 +13,6 @@ import {
   type RowName,
   type RowResult,
   rowTable,
-  type Sample,
   type TargetResults,
 } from './target-results.ts';
 import {
@@ -24,6 +23,7 @@ import {
   type Trial,
   type TrialSetting,
 } from './target-trials.ts';
+import { type WarmupSide, warmUp } from './warm-up.ts';
 
 /* `--targets` compares Fencepost with durable Redis under loads that keep the server busy. */
 
@@ -81,28 +81,6 @@ function reconnectPlan(usesTls: boolean): RowPlan {
 }
 
 const warmupStepMsMax = 2_000;
-
-interface Warmup {
-  readonly count: number;
-  readonly stepMs: number;
-  /** Ends the warm-up early. */
-  readonly isWarm?: (sample: Sample) => boolean;
-}
-
-/**
- * Runs at least `count` operations. V8 compiles a function after a number of calls, so a warm-up of
- * a fixed time would end too early for the slowest loads.
- */
-export async function warmUp(
-  trial: Pick<Trial, 'measure'>,
-  { count, stepMs, isWarm }: Warmup,
-): Promise<void> {
-  for (let doneCount = 0; doneCount < count;) {
-    const sample = await trial.measure(stepMs);
-    if (isWarm?.(sample)) return;
-    doneCount += (sample.perSecond * stepMs) / 1_000;
-  }
-}
 
 export function findValkeyVersion(): string | undefined {
   const { stdout } = spawnSync('valkey-server', ['--version'], { encoding: 'utf8' });
@@ -163,6 +141,7 @@ async function measureRow(
   const measureMs = seconds * plan.share * 1_000;
   const { warmupFactor = 1, roundsMax = rounds } = plan;
   const trials: Trial[] = [];
+  const sides: WarmupSide[] = [];
   try {
     for (const entrant of entrants) {
       const folder = join(root, entrant.name);
@@ -172,11 +151,9 @@ async function measureRow(
       trials.push(trial);
       // Redis compiles nothing, so only its clients need a warm-up.
       const count = (entrant.kind === 'fencepost' ? warmupCount : 1) * warmupFactor;
-      await warmUp(trial, { count, stepMs: Math.min(measureMs, warmupStepMsMax) });
+      sides.push({ measure: trial.measure, count });
     }
-    // The first side has rested during the others' warm-ups, and V8 then discards compiled code.
-    if (warmupFactor > 0)
-      for (const trial of trials) await trial.measure(Math.min(measureMs, warmupStepMsMax));
+    await warmUp(sides, Math.min(measureMs, warmupStepMsMax));
     const samples = await measureInRotation(trials, Math.min(rounds, roundsMax), (each) =>
       each.measure(measureMs),
     );

@@ -5,7 +5,7 @@ import { measureInRotation } from './in-turns.ts';
 import type { BenchOptions } from './options.ts';
 import { etcdTrial, klockTrial, type Use, type UseTrial, zooKeeperTrial } from './target-pairs.ts';
 import type { Sample } from './target-results.ts';
-import { warmUp } from './targets.ts';
+import { warmUp } from './warm-up.ts';
 import { describeZooKeeper, usualHeapMib } from './zookeeper-target.ts';
 
 /* `--zookeeper` compares `KLOCK` with the locks of ZooKeeper and, if it is installed, of etcd. */
@@ -70,10 +70,11 @@ async function compare(
     const comparisons: Comparison[] = [];
     for (const use of uses) {
       const entrants = running.filter((each) => each.uses.includes(use));
-      for (const { measure, warmupFactor } of entrants) {
-        const count = Math.max(1, warmupCount * warmupFactor * warmupShares[use]);
-        await warmUp({ measure: (ms) => measure(ms, use) }, { count, stepMs });
-      }
+      const sides = entrants.map(({ measure, warmupFactor }) => ({
+        measure: (ms: number) => measure(ms, use),
+        count: Math.max(1, warmupCount * warmupFactor * warmupShares[use]),
+      }));
+      await warmUp(sides, stepMs);
       const all = await measureInRotation(entrants, rounds, (each) => each.measure(stepMs, use));
       const servers = entrants.map(({ name }, at) => ({ name, samples: all[at] ?? [] }));
       // Rates that rise from round to round show that the warm-up was too short.
