@@ -199,7 +199,7 @@ export function folderError(error: unknown, folder: string, doing = 'opening'): 
   return diskError(error, `${doing} ${folder}`);
 }
 
-/** Runs steps that also use the files beside the store, and converts their system errors. */
+/** Runs steps that also use the files outside the store, and converts their system errors. */
 export async function inFolder<Result>(
   folder: string,
   steps: () => Promise<Result>,

@@ -21,7 +21,7 @@ describe.each([
   ['EIO', 'DISK_FAILED'],
   ['ENOSPC', 'DISK_FULL'],
   ['EACCES', 'DATA_FOLDER_UNUSABLE'],
-])('%s in a file beside the store is %s', (errno, code) => {
+])('%s in a file outside the store is %s', (errno, code) => {
   function failOn(call: 'readFileSync' | 'renameSync' | 'unlinkSync', name: string) {
     const original = fs[call];
     vi.spyOn(fs, call).mockImplementation((...args: unknown[]) => {
