@@ -17,7 +17,7 @@ import { warmUp } from './warm-up.ts';
 
 test('--rows selects rows of --targets, and rejects unknown ones', () => {
   const options = parseOptions(['--rows', 'leader,list', '--compare', 'old']);
-  expect(options).toMatchObject({ parts: 'targets', rows: ['leader', 'list'], rounds: 5 });
+  expect(options).toMatchObject({ parts: 'targets', rows: ['leader', 'list'], rounds: 9 });
   expect(() => parseOptions(['--rows', 'sett'])).toThrow("there is no row 'sett'");
 });
 
