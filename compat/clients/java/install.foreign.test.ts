@@ -13,7 +13,7 @@ import { pathOf, prepare } from './form.ts';
 
 const packageFolder = pathOf('../../../clients/java');
 const [readme, guide] = [join(packageFolder, 'README.md'), pathOf('../../../docs/use/java.md')];
-const [fromCheckout = '', fromArchive = ''] = blocksOf(readme, 'sh');
+const [fromCheckout = '', fromArchive = '', runMain = ''] = blocksOf(readme, 'sh');
 const [example = '', fixture = ''] = blocksOf(readme, 'java');
 const archive = `fencepost-${fencepostVersion}.jar`;
 
@@ -25,7 +25,7 @@ describe.skipIf(prepare().length === 0)('the package for Java', { timeout: 600_0
   const write = (name: string, text: string) => fs.writeFileSync(join(project, name), text);
   const launch = (source: string) => {
     write('Main.java', source);
-    return shell('java -cp "$(cat classpath)" Main.java');
+    return shell(runMain);
   };
 
   beforeAll(async () => {
@@ -47,18 +47,17 @@ describe.skipIf(prepare().length === 0)('the package for Java', { timeout: 600_0
     fs.rmSync(CHECKOUT, { recursive: true });
     await shell(fromArchive);
     write('pom.xml', projectFile());
-    await shell('mvn -q dependency:build-classpath -Dmdep.outputFile=classpath');
   }, 600_000);
 
   afterAll(() => fs.rmSync(folder, { recursive: true }));
 
   test("installs from an archive with the server's version, and takes a lock", async () => {
-    expect(fs.readFileSync(join(project, 'classpath'), 'utf8')).toContain(archive);
     await withServer({}, async ({ port }) => {
       const output = await launch(example.replace('7379', String(port)));
       expect(output).toMatch(/^writing with token \d+\n/);
       expect(await askOnce({ port }, ['KEYS', '*'], 30_000)).toEqual([]);
     });
+    expect(fs.readFileSync(join(project, 'classpath'), 'utf8')).toContain(archive);
   });
 
   test('passes the test in its README, whose fixture starts a server', async () => {
