@@ -282,7 +282,8 @@ export class WaitQueue {
 
   /** Returns the requests with which an owner waits for a key. */
   ofOwner(db: number, key: ByteString, owner: ByteString): readonly WaitingRequest[] {
-    return Array.from(this.find(db, key)?.byOwner.get(owner) ?? [], ({ request }) => request);
+    const places = this.find(db, key)?.byOwner.get(owner);
+    return places === undefined ? [] : Array.from(places, ({ request }) => request);
   }
 
   /** Returns the keys in a database that requests wait for, the oldest queue first. */
