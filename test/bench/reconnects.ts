@@ -30,7 +30,8 @@ export async function reconnectTrial(setting: TrialSetting, usesTls: boolean): P
   const secureContext = createSecureContext({ ca: readFileSync(caFile) });
   const open = (): Socket =>
     usesTls ? connectTls({ host, port: tlsPort, secureContext }) : connect(server.port, host);
-  const pipelines = `-h ${host} -p ${server.port} -q -c 50 -P ${usesTls ? 16 : 64} -l -r 100000`;
+  // With `-l`, the load would reconnect after each pass, and pause until it is admitted.
+  const pipelines = `-h ${host} -p ${server.port} -q -c 50 -P 64 -n ${2 ** 30} -r 100000`;
   const command = `redis-benchmark ${pipelines} SET load:__rand_int__ owner NX PX 1000`.split(' ');
   const measure = async (ms: number): Promise<Sample> => {
     const load = new RunningProcess({ command });
