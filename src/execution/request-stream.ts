@@ -48,15 +48,16 @@ export interface Origin {
 
 /** The counterpart of a request that another node has sent. */
 class ReceivedRequest extends Request {
-  /** See `Request.specimen`. */
-  static first: ReceivedRequest | undefined;
+  /** See `Request.specimens`. V8 sizes the objects of a subclass separately. */
+  static readonly #earliest: ReceivedRequest[] = [];
   readonly received: PeerRequest;
   readonly id: number;
 
   constructor(received: PeerRequest, { commands }: PartitionContext, sender: UnloggedReplies) {
     const { work, id, sequence, ticket, late } = received;
     super(work, findCommand(work, commands), { sender, id, previousId: sequence.previousId });
-    ReceivedRequest.first ??= this;
+    const earliest = ReceivedRequest.#earliest;
+    if (earliest.length < Request.specimens.length) earliest.push(this);
     this.received = received;
     this.id = id;
     if (ticket !== undefined) this.allowWait(ticket);
