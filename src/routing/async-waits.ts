@@ -117,7 +117,10 @@ export class AsyncWaits {
       refusal: undefined,
       result: nilOf(command),
     };
-    answer.onDiscard = () => this.#discard(wait);
+    // V8 would create the function in the old generation if it were assigned directly. The whole
+    // wait would then survive each minor garbage collection.
+    const discard = (): void => this.#discard(wait);
+    answer.onDiscard = discard;
     // A release then cancels only one wait for each key, so its cost is bounded.
     if (call.keys.some((key) => this.#find(call.owner, work.db, key))) {
       wait.refusal = ALREADY_WAITING;
@@ -161,9 +164,10 @@ export class AsyncWaits {
     this.#poll = undefined;
     const waits = this.#finished.splice(0, limits.polledWaitCountMax);
     for (const wait of waits) this.#enter(wait, 'over');
-    request.onDiscard = () => {
+    const withdraw = (): void => {
       for (const wait of waits) this.#withdrawLater(wait);
     };
+    request.onDiscard = withdraw;
     request.finish(array(waits.map(({ call, result }) => array([integer(call.id), result]))));
   }
 

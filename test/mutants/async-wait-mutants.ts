@@ -55,7 +55,7 @@ export const asyncWaitMutants: readonly Mutant[] = [
   }),
   mutant('unwritten-token-kept', "a token that isn't written as a reply isn't released", {
     file,
-    from: 'answer.onDiscard = () => this.#discard(wait);',
+    from: 'answer.onDiscard = discard;',
     to: ';',
   }),
   mutant('discarded-grant-kept', 'a lock stays although a reset has discarded its grant', {
@@ -65,8 +65,8 @@ export const asyncWaitMutants: readonly Mutant[] = [
   }),
   mutant('unwritten-poll-kept', "the grants in an unwritten reply to KPOLL aren't released", {
     file,
-    from: 'request.onDiscard = () => {',
-    to: 'request.onDiscard = () => { return;',
+    from: 'const withdraw = (): void => {',
+    to: 'const withdraw = (): void => { return;',
   }),
   {
     ...mutant('silent-connection-served', 'a silent connection keeps getting locks', {
