@@ -7,8 +7,8 @@ export class OwnLeases {
   readonly #byOwner = new ChurnMap<string, readonly Lease[]>();
 
   add(lease: Lease): void {
-    const { owner } = lease.options;
-    const others = this.#byOwner.get(owner);
+    const { owner, isOwnerChosen } = lease.options;
+    const others = isOwnerChosen ? this.#byOwner.get(owner) : undefined;
     this.#byOwner.set(owner, others === undefined ? [lease] : [...others, lease]);
   }
 

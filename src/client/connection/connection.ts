@@ -1,5 +1,5 @@
 import type { ConnectionOptions as TlsOptions } from 'node:tls';
-import { Command, Redis, type RedisOptions } from 'ioredis';
+import { Redis, type RedisOptions } from 'ioredis';
 import { splitAddress } from '../../base/address.ts';
 import { findErrorKind } from '../../base/error-kind.ts';
 import { assert, FencepostError } from '../../base/errors.ts';
@@ -9,8 +9,8 @@ import { failureOf, findHttpProblem, ReplyError, replyErrorOf } from '../errors.
 import { runtime } from '../runtime.ts';
 import { Connector, type ConnectorOptions, type Inquiry } from './connector.ts';
 import { findLoginUser, withDeniedNames } from './denials.ts';
-import { encodeRequest } from './encode-request.ts';
 import { answersPing, findTlsProblem, type Target } from './tls-problems.ts';
+import { WordsCommand } from './words-command.ts';
 
 /** How to connect and log in to a node. */
 export interface Login {
@@ -342,7 +342,7 @@ export class Connection {
     onReply: (reply: unknown) => void,
     onFailure: (failure: unknown) => void,
   ): void {
-    const command = new Command(String(words[0]), words.slice(1).map(encodeArgument));
+    const command = new WordsCommand(String(words[0]), words);
     this.#pendingCount += 1;
     this.#redis.sendCommand(command);
     command.promise.then(
@@ -377,8 +377,7 @@ export class Connection {
    * @param onData called for each chunk of the reply
    */
   async sendVerbatim(words: Words, onData: () => void): Promise<unknown> {
-    const command = new Command('');
-    command.toWritable = () => encodeRequest(words);
+    const command = new WordsCommand('', words);
     const { stream } = this.#redis;
     stream.on('data', onData);
     const reply = await this.#waitFor(async () => {
@@ -462,7 +461,8 @@ export class Connection {
  */
 function decodeReply(reply: unknown, decode: (bytes: Buffer) => unknown = decodeText): unknown {
   if (typeof reply === 'string') {
-    return Number.isSafeInteger(Number(reply)) ? Number(reply) : BigInt(reply);
+    const number = Number(reply);
+    return Number.isSafeInteger(number) ? number : BigInt(reply);
   }
   if (Buffer.isBuffer(reply)) return decode(reply);
   if (Array.isArray(reply)) return reply.map((item) => decodeReply(item, decode));
