@@ -67,7 +67,8 @@ export const usage = `npm run bench -- [options]
 
   --seconds N          length of each measurement (3; in the parts of --docs, 2)
   --connections A,B,…  connections with one request in flight each (1,50,200)
-  --rounds N           number of rounds; results are medians (5; in the parts of --docs, 9)
+  --rounds N           number of rounds; results are medians (5; with --docs, --targets,
+                       --client, --zookeeper, --java or --settings, 9)
   --warmup N           operations before each row of the parts of --docs (45000)
   --leases N           leases in the recovery measurement, 0 skips it (1000000)
   --json FILE          write all results to a file

@@ -70,7 +70,10 @@ export async function writePages(files: readonly string[]): Promise<void> {
     all.push(saved);
   }
   const saved = all.reduce(combine);
-  const blocks = blocksOf(saved);
+  const commit = [...new Set([all[0], all.at(-1)].map((each) => each?.machine.commit))].join(
+    ' to ',
+  );
+  const blocks = blocksOf({ ...saved, machine: { ...saved.machine, commit } });
   for (const page of pages) {
     const path = join(repositoryFolder(), page);
     await writeFile(path, replaceBlocks(await readFile(path, 'utf8'), blocks));
@@ -245,7 +248,7 @@ function machineBlock({ machine, options, zookeeper }: Saved): string {
     zookeeper?.versions,
   ].filter(Boolean);
   return (
-    `Measured on commit ${commit} with \`${flags}\`: ` +
+    `Measured on ${commit} with \`${flags}\`: ` +
     `${cores} cores (${cpu.trim()}), Node.js ${node.slice(1)},\n${versions.join(', ')}.`
   );
 }
