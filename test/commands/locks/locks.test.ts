@@ -261,3 +261,17 @@ test.each([
   });
   expect(replies).toEqual([granted, granted, refused]);
 });
+
+test.each(['', ' SHARED', ' LIMIT 1'])(
+  'KLOCK WITHREPEAT%s reports no repetition to the request that has got the lock',
+  (mode) => {
+    const partition = onePartition();
+    const replies = ['1', '1', '2'].map((requestId) => {
+      partition.keyspace.enter(callerWith(), requestId);
+      const reply = text(partition.runLine(`KLOCK a me 1000 WITHREPEAT${mode}`));
+      partition.keyspace.leave();
+      return reply;
+    });
+    expect(replies).toEqual(['*2 :1 :0', '*2 :1 :0', '*2 :1 :1']);
+  },
+);
