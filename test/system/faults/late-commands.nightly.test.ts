@@ -1,6 +1,7 @@
 import { once } from 'node:events';
 import { connect, type Socket } from 'node:net';
-import { afterAll, beforeAll, expect, test } from 'vitest';
+import { afterAll, beforeAll, expect, onTestFinished, test } from 'vitest';
+import { timing } from '../../../src/base/timing.ts';
 import { elapse } from '../../harness/elapse.ts';
 import { eventually } from '../../harness/eventually.ts';
 import { NodeGroup } from '../../harness/node-group.ts';
@@ -79,3 +80,28 @@ test.for(['follower', 'leader'])(
     if (role === 'follower') expect(group.server(leader).output).toMatch(line);
   },
 );
+
+test('after a pause, a new release on an HTTP socket with a kept session is not late', async () => {
+  const leader = await group.leader();
+  const frozen = (leader % 3) + 1;
+  const socket = await open(group.portOf(frozen) + releases.http.offset);
+  onTestFinished(() => void socket.destroy());
+  const release = async (): Promise<string> => {
+    socket.write(releases.http.textOf('kept'));
+    const [response] = await once(socket, 'data');
+    return String(response);
+  };
+  await group.ask(frozen, 'KLOCK', 'kept', 'ann', '600000');
+  expect(await release()).toMatch(/^HTTP\/1.1 204/);
+
+  group.server(frozen).signal('SIGSTOP');
+  // The release would be late if it had the date of the socket's first request.
+  await elapse(timing.lateMs + 100);
+  await group.ask(leader, 'KLOCK', 'kept', 'ann', '600000');
+  group.server(frozen).signal('SIGCONT');
+  // Once the node has replied, it has read everything that arrived during the pause.
+  expect(await group.ask(frozen, 'GET', 'kept')).toBe('ann');
+
+  expect(await release()).toMatch(/^HTTP\/1.1 204/);
+  expect(await group.ask(leader, 'EXISTS', 'kept')).toBe(0);
+});
