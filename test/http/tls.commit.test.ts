@@ -1,8 +1,9 @@
 import { readFileSync } from 'node:fs';
 import { Agent, request } from 'node:https';
 import { TLSSocket } from 'node:tls';
-import { afterAll, beforeAll, expect, test } from 'vitest';
+import { afterAll, beforeAll, expect, onTestFinished, test } from 'vitest';
 import { TestAuthority } from '../harness/certificates.ts';
+import { Connection } from '../harness/connection.ts';
 import { eventually } from '../harness/eventually.ts';
 import { findFreePort } from '../harness/free-port.ts';
 import { HttpServer } from './http-client.ts';
@@ -82,4 +83,26 @@ test('a connection can be used for many requests', async () => {
     agent.destroy();
   });
   await Promise.all(ends);
+});
+
+test('a kept session follows a change of tls-auth-clients-user', async () => {
+  const admin = await Connection.open(server.process.port);
+  const { cert, key } = authority.issue('worker');
+  const identity = { ca, cert: readFileSync(cert), key: readFileSync(key) };
+  const agent = new Agent({ ...identity, keepAlive: true, maxSockets: 1 });
+  const sockets = new Set<unknown>();
+  agent.on('free', (socket) => sockets.add(socket));
+  onTestFinished(() => {
+    agent.destroy();
+    admin.close();
+  });
+  // Unlike the default user, this one can't read the lock.
+  await admin.send('ACL', 'SETUSER', 'worker', 'on', '~other', '+@all');
+  const statuses = [];
+  for (const setting of ['off', 'CN', 'off']) {
+    await admin.send('CONFIG', 'SET', 'tls-auth-clients-user', setting);
+    statuses.push((await ask('/v1/locks/a', agent)).status);
+  }
+  expect(statuses).toEqual([404, 403, 404]);
+  expect(sockets.size).toBe(1);
 });
