@@ -166,8 +166,15 @@ export class Turn {
     return micros;
   }
 
-  /** Called when a port accepts a connection, or begins its TLS handshake. */
+  /**
+   * Called when a port accepts a connection, or begins its TLS handshake. This ends the process'
+   * sleep. If only the end of the turn did, the connection would count as read until then, and the
+   * requests that it has kept during a pause would look new.
+   */
   noteAdmission(): void {
+    const { clock } = this.#options;
+    clock.update();
+    this.horizon.sockets.wake(clock.monotonicMs);
     this.#hasAdmitted = true;
   }
 

@@ -174,6 +174,20 @@ describe('a turn', () => {
   });
 });
 
+test('a connection that begins no turn keeps the date of the pause in which it arrived', () => {
+  const bench = new Bench();
+  const { loop, horizon } = bench;
+  const pausedMs = bench.nowMs;
+  // The process had polled just before its pause, so its first turn accepts nothing.
+  bench.delayAfter(600);
+  loop.turn.noteAdmission();
+  horizon.sockets.hasAccepted = true;
+  const acceptedMs = loop.turn.nowMs;
+  bench.nowMs += 5;
+  bench.checks.run();
+  expect(horizon.arrivalMsOn(acceptedMs)).toBe(pausedMs + timing.tickMs);
+});
+
 describe('leases expire', () => {
   const { tickMs, expiryDelayMsMax } = timing;
 
