@@ -3,6 +3,7 @@ import { timing } from '../../src/base/timing.ts';
 import type { ConnectionLimits } from '../../src/connection/services.ts';
 import type { Prng } from '../harness/prng.ts';
 import { type ClientFaultKind, clientFaultKinds } from './real-client/client-faults.ts';
+import { fewEndedOwnersCount } from './real-client/excuses.ts';
 import type { Workload } from './real-client/jobs.ts';
 
 /** The kinds of faults. Each run draws a subset (swarm testing, Groce et al. 2012). */
@@ -528,7 +529,7 @@ function drawKnobs(prng: Prng): Knobs {
     usersWaitMs: prng.pick([1, 1, 300, 3_000]),
     ...waitLimits,
     returningWaitCountMax: prng.pick([1, 3, 256]),
-    endedOwnerCountMax: prng.oneIn(8) ? 8 : endedOwnerCountMax,
+    endedOwnerCountMax: prng.oneIn(8) ? fewEndedOwnersCount : endedOwnerCountMax,
   };
 }
 

@@ -22,6 +22,8 @@ const allowances = {
   quietWhileFrozen: ['callerLocks', 0.02],
   /** A repeated release has reported the loss of a lease that its first copy had ended. */
   releaseForgotten: ['callerLocks', 0.0002],
+  /** The same in a run whose leaders remember only a few owners. */
+  releaseBeyondLimit: ['callerLocks', 0.01],
   /** The doctor has blamed a caller for the delay of a fault. */
   callersBlamedForNetwork: ['callerLocks', 0.01],
   callersBlamedUnaware: ['callerLocks', 0.005],
@@ -41,6 +43,9 @@ export type ExcuseCounts = Record<Excuse, number>;
 
 // The cast is safe: these are the keys of that object.
 const excuses = Object.keys(allowances) as readonly Excuse[];
+
+/** With this limit, a leader can forget an owner within one turn. */
+export const fewEndedOwnersCount = 8;
 
 /** In a smaller search, a single fault can exceed an allowance. */
 const seedCountMin = 25;

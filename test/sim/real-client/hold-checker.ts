@@ -15,6 +15,7 @@ import { check, couldFail, Violation } from '../checkers/violation.ts';
 import type { Scheduler } from '../world/scheduler.ts';
 import type { AppProcess } from './app-process.ts';
 import type { Excuse, ExcuseCounts } from './excuses.ts';
+import { fewEndedOwnersCount } from './excuses.ts';
 
 export interface Holder {
   readonly name: string;
@@ -173,7 +174,8 @@ export class HoldChecker {
       if (names.some(this.#options.isForcing)) return;
       // After a restart or a snapshot, a leader doesn't know the reply to an earlier copy.
       check(!this.#options.wasFlawlessSince(holder.name, sinceMicros), tellsTruth, describe);
-      this.#options.excuses.releaseForgotten += 1;
+      const hasFewOwners = limits.endedOwnerCountMax === fewEndedOwnersCount;
+      this.#options.excuses[hasFewOwners ? 'releaseBeyondLimit' : 'releaseForgotten'] += 1;
     };
   }
 
