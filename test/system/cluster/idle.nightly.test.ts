@@ -10,13 +10,13 @@ const procIsMissing = !existsSync('/proc/self/io');
 const windowMs = 1_000;
 /**
  * Each node leads a third of the partitions. In a second, it sends about 75 heartbeats and 75
- * replies, of 12 to 13 bytes, and up to 13 roll calls and 13 answers, of about 80 bytes together.
- * A node gets roll calls only after it has forwarded a request, so the total is between 3,000 and
- * 3,800 bytes, depending on how the cluster has started.
+ * replies, of 12 to 13 bytes, and up to 13 roll calls and 13 answers. A probe of the peer's clock
+ * precedes each call, and is answered too. A node gets roll calls only after it has forwarded a
+ * request, so the total is up to 6,200 bytes, depending on how the cluster has started.
  */
-const idleBytesMax = 4_000;
+const idleBytesMax = 6_500;
 /**
- * Messages to the same peer share frames. That makes 30 to 55 frames, depending on how the nodes'
+ * Messages to the same peer share frames. That makes 30 to 75 frames, depending on how the nodes'
  * ticks fall. A frame for each Raft message would make over 200.
  */
 const idleWritesMax = 120;
