@@ -150,6 +150,18 @@ test.each(['', ' SHARED'])('a recovery period accepts final releases (%s)', (mod
   expect(releases.map((line) => ask(`KUNLOCK ${line}`))).toEqual([0, 1, 1]);
 });
 
+test.each(['', ' SHARED'])('KEEP undoes the late extension of a forgotten owner (%s)', (mode) => {
+  const { cluster, ask } = start();
+  const acquisition = `KLOCK k a 600000${mode}`;
+  const token = ask(acquisition);
+  const release = `KUNLOCK k a FINAL ${token} KEEP 2000`;
+  expect(ask(release)).toBe(1);
+  const { endedOwners } = cluster.node(1).partition(1).policies;
+  endedOwners.expire(Number.MAX_SAFE_INTEGER);
+  expect([ask(acquisition), ask('PTTL k')]).toEqual([token, 600_000]);
+  expect([ask(release), ask('PTTL k')]).toEqual([1, 2_000]);
+});
+
 test('KEEP releases at once if the job has lasted longer', () => {
   const { cluster, ask } = start();
   const token = ask('KLOCK k a 60000');
