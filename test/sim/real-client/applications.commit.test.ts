@@ -1,7 +1,8 @@
-import { describe, expect, test } from 'vitest';
+import { describe, expect, onTestFinished, test } from 'vitest';
+import { limits } from '../../../src/base/limits.ts';
 import { runSeed } from '../run.ts';
 import { BlameChecker } from './blame-checker.ts';
-import { findOverused, noExcuses } from './excuses.ts';
+import { fewEndedOwnersCount, findOverused, noExcuses } from './excuses.ts';
 import { type Grant, HoldChecker } from './hold-checker.ts';
 import { WaitChecker } from './wait-checker.ts';
 
@@ -113,6 +114,27 @@ describe('negative control:', () => {
     expect(() => checker.expectResult(next)(false)).toThrow('a release returns whether');
     expect(() => checker.acquired(forced)).not.toThrow();
     expect(() => checker.acquired(next)).toThrow('a trusted lease is held');
+  });
+
+  test.for([
+    ['with the usual table', false, ['KUNLOCK FINAL', 'grant'], true],
+    ['of an owner that has not ended', true, ['grant'], true],
+    ['whose reply the client has read', true, ['KUNLOCK FINAL', 'grant', 'KLOCK'], true],
+    ['of a forgotten owner, which no client sees', true, ['KUNLOCK FINAL', 'grant'], false],
+  ] as const)('a lock stays after an acquisition %s', ([, isFew, steps, isViolation]) => {
+    const { endedOwnerCountMax } = limits;
+    onTestFinished(() => void Object.assign(limits, { endedOwnerCountMax }));
+    if (isFew) Object.assign(limits, { endedOwnerCountMax: fewEndedOwnersCount });
+    const checker = new HoldChecker(holdOptions);
+    const value = `app-1:${'1'.repeat(8)}-${'1'.repeat(27)}`;
+    const lease = { db: 0, key: 'job', type: 'string', value, token: 1, expiresAtMs: 2_000 };
+    for (const step of steps) {
+      if (step === 'grant') checker.committed([{ kind: 'put', lease }] as never, 0, () => 0);
+      else checker.heardResult([...step.split(' '), value]);
+    }
+    const finish = () => checker.finish([holder]);
+    if (isViolation) expect(finish).toThrow('no lock is held without a holder');
+    else expect(finish).not.toThrow();
   });
 
   const waitOptions = {

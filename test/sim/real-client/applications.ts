@@ -192,7 +192,7 @@ export class Applications {
   /** Returns whether a healthy cluster may give this error to a client. */
   isRefusal(args: readonly string[], reply: Reply): boolean {
     if (reply.kind !== 'error') return false;
-    if (reply.text.startsWith('ERR too many')) this.waits.refused(args);
+    if (isWithoutRoom(reply)) this.waits.refused(args);
     return args[0] === 'CLUSTER' || /^ERR too many|max-ttl|with FINAL/.test(reply.text);
   }
 
@@ -308,12 +308,18 @@ export class Applications {
   }
 
   #noteResult(application: Application, command: Words, result: Reply): void {
-    if (command[0] !== 'KLOCK' && command[0] !== 'KMLOCK') return;
+    if (isWithoutRoom(result)) this.waits.refused(command);
     if (result.kind === 'error' || result.kind === 'simple') return;
+    this.holds.heardResult(command);
+    if (command[0] !== 'KLOCK' && command[0] !== 'KMLOCK') return;
     const [first] = result.kind === 'array' ? result.items : [result];
     if (first?.kind === 'integer') application.noteGrant(findUuid(command));
     else this.waits.heardRefusal(command);
   }
+}
+
+function isWithoutRoom(reply: Reply): boolean {
+  return reply.kind === 'error' && reply.text.startsWith('ERR too many');
 }
 
 function addressOf(nodeId: number): string {

@@ -12,6 +12,8 @@ const allowances = {
   leftByClosed: ['callerLocks', 0.02],
   leftByChosen: ['callerLocks', 0.005],
   leftInTransit: ['callerLocks', 0.02],
+  /** The same after a late acquisition, in a run whose leaders remember only a few owners. */
+  leftBeyondLimit: ['callerLocks', 0.001],
   /** A lease has ended while its holder was working. */
   lostToForce: ['callerLocks', 0.1],
   lostToFault: ['callerLocks', 0.03],

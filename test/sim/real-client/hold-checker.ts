@@ -95,6 +95,10 @@ export class HoldChecker {
   readonly #ownersAtClose = new Set<string>();
   /** The UUIDs of the calls that no fault has touched. */
   readonly #calmUuids = new Set<string>();
+  /** The UUIDs of the owners whose client has read the reply to a release with `FINAL`. */
+  readonly #endedUuids = new Set<string>();
+  /** Those among them whose lease has begun or grown since their client last read a result. */
+  readonly #revivedUuids = new Set<string>();
 
   constructor(options: HoldCheckerOptions) {
     this.#options = options;
@@ -174,14 +178,20 @@ export class HoldChecker {
       if (names.some(this.#options.isForcing)) return;
       // After a restart or a snapshot, a leader doesn't know the reply to an earlier copy.
       check(!this.#options.wasFlawlessSince(holder.name, sinceMicros), tellsTruth, describe);
-      const hasFewOwners = limits.endedOwnerCountMax === fewEndedOwnersCount;
-      this.#options.excuses[hasFewOwners ? 'releaseBeyondLimit' : 'releaseForgotten'] += 1;
+      this.#options.excuses[hasFewEndedOwners() ? 'releaseBeyondLimit' : 'releaseForgotten'] += 1;
     };
   }
 
   /** Called if neither a call nor its release has met a fault. It then has no excuse for a lock. */
   wasCalm(uuid: string): void {
     this.#calmUuids.add(uuid);
+  }
+
+  /** Called when a client reads the result of a command that has succeeded. */
+  heardResult(command: Words): void {
+    const uuid = findUuid(command);
+    this.#revivedUuids.delete(uuid);
+    if (command.includes('FINAL')) this.#endedUuids.add(uuid);
   }
 
   /** @param timeMs the log time of the effects */
@@ -214,6 +224,7 @@ export class HoldChecker {
       }
       for (const { owner } of missingIn(before, after)) this.#events.granted(place, owner);
       for (const hold of holds) this.#checkTrust(hold);
+      this.#noteRevivals(before, after);
     }
   }
 
@@ -241,7 +252,18 @@ export class HoldChecker {
     if (this.#ownersAtClose.has(owner)) return 'leftByClosed';
     if (this.#calmUuids.has(findUuid([owner]))) return undefined;
     if (owner.endsWith(':chosen')) return 'leftByChosen';
-    return isClosed ? 'leftByClosed' : undefined;
+    if (isClosed) return 'leftByClosed';
+    // The leader has forgotten the owner, and a closed connection has delivered its acquisition.
+    const isForgotten = hasFewEndedOwners() && this.#revivedUuids.has(findUuid([owner]));
+    return isForgotten ? 'leftBeyondLimit' : undefined;
+  }
+
+  #noteRevivals(before: readonly OwnedHold[], after: readonly OwnedHold[]): void {
+    for (const { owner, expiresAtMs } of after) {
+      const uuid = findUuid([owner]);
+      const isSame = before.some((old) => old.owner === owner && old.expiresAtMs >= expiresAtMs);
+      if (!isSame && this.#endedUuids.has(uuid)) this.#revivedUuids.add(uuid);
+    }
   }
 
   #forget(hold: Hold): void {
@@ -346,6 +368,10 @@ export interface HoldEvents {
  */
 function findLeaseOf({ lock }: Hold, leases: readonly OwnedHold[]): OwnedHold | undefined {
   return leases.find(({ owner, token }) => owner === lock.owner && token <= lock.token);
+}
+
+function hasFewEndedOwners(): boolean {
+  return limits.endedOwnerCountMax === fewEndedOwnersCount;
 }
 
 function missingIn(
