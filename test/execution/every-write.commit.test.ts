@@ -11,7 +11,8 @@ test('the trials call every command that writes', () => {
     ({ flags, runs }) => flags.includes('write') || runs === 'channel',
   );
   expect(writing.length).toBeGreaterThan(80);
-  expect(writing.map(({ name }) => name).filter((name) => !called.has(name))).toEqual([]);
+  const missing = writing.map(({ name }) => name).filter((name) => !called.has(name));
+  expect(missing, 'add a call of each to test/execution/write-trials.ts').toEqual([]);
 });
 
 const name = '$call leaves no trace if it throws at any write, $form $place';

@@ -18,7 +18,8 @@ const byName = allCommands.toSorted((first, second) => (first.name < second.name
 
 const alerts = readFileSync(new URL('deploy/monitoring/alerts.yaml', root), 'utf8');
 
-/** `DOCS_WRITE=1 npx vitest run test/server/reference.test.ts` updates the pages. */
+const remedy = 'update the page with: DOCS_WRITE=1 npx vitest run test/server/reference.test.ts';
+
 test.for([
   ['commands', 'src/commands/table.ts', commandTables(byName)],
   ['settings', 'src/config/config-table.ts', settingsList(chosenSettings)],
@@ -38,7 +39,7 @@ test.for([
   if (process.env.DOCS_WRITE === '1') {
     writeFileSync(page, `${text.slice(0, from)}${generated}${text.slice(to)}`);
   } else {
-    expect(text.slice(from, to)).toBe(generated);
+    expect(text.slice(from, to), remedy).toBe(generated);
   }
 });
 
