@@ -159,6 +159,12 @@ const finalMutants: readonly Mutant[] = [
     'a minimum hold counts from the grant',
   ),
   scripted(
+    'kept-owner-returns',
+    'a forgotten owner gets its kept lease back',
+    { file: locks, from: 'lease !== undefined && isKeptFor(lease, owner)', to: 'false' },
+    'a minimum hold outlasts the memory of its owner',
+  ),
+  scripted(
     'final-keeps-place',
     "a final release leaves its owner's place in the queue",
     { file: waiting, from: 'if (token === undefined && (', to: 'if (token !== undefined || (' },

@@ -20,6 +20,7 @@ export const queueStories = {
   'a release with a token spares a later lease': spareLaterLease,
   'a late final release applies': releaseLate,
   'a minimum hold counts from the grant': keepFromGrant,
+  'a minimum hold outlasts the memory of its owner': keepForgotten,
   'a place past the limit gets an error': exceedLimit,
   'a node of the last release prevents places': meetLastRelease,
 } as const;
@@ -151,6 +152,14 @@ function keepFromGrant(): void {
   stage.ask(`KUNLOCK k holder FINAL ${stage.token} KEEP 5000`);
   stage.ask('KEXTEND k holder 60000');
   assertSame(stage.ask('PTTL k'), '4000');
+}
+
+function keepForgotten(): void {
+  const stage = new Stage();
+  stage.ask(`KUNLOCK k holder FINAL ${stage.token} KEEP 5000`);
+  stage.cluster.node(1).partition(1).policies.endedOwners.expire(Number.MAX_SAFE_INTEGER);
+  stage.ask(queue('holder'));
+  assertSame(stage.ask('PTTL k'), '5000');
 }
 
 function exceedLimit(): void {

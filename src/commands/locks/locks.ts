@@ -3,7 +3,7 @@ import { limits } from '../../base/limits.ts';
 import { stepsPerKey } from '../../base/meter.ts';
 import { timing } from '../../base/timing.ts';
 import { collectionOf } from '../../keyspace/collections/packed.ts';
-import { isForSession, isOffer, isOfferId } from '../../keyspace/grant.ts';
+import { hasKeptId, isForSession, isOffer, isOfferId } from '../../keyspace/grant.ts';
 import type { Hold } from '../../keyspace/hold.ts';
 import { findHold, holderCountOf, isLock, type LockMode, modeOf } from '../../keyspace/holders.ts';
 import { type Lease, NEVER, type Token } from '../../keyspace/lease.ts';
@@ -161,8 +161,17 @@ function isNested({ within }: KeyContext): boolean {
   return within === 'script' || within === 'transaction';
 }
 
-export function hasEnded({ hooks, db }: KeyContext, key: ByteString, owner: ByteString): boolean {
+/** A lease with `KEEP` shows that its owner has ended, even if the leader has forgotten that. */
+export function hasEnded(context: KeyContext, key: ByteString, owner: ByteString): boolean {
+  const { hooks, keyspace, db } = context;
+  const lease = keyspace.find(db, key);
+  if (lease !== undefined && isKeptFor(lease, owner)) return true;
   return hooks?.endedOwners.has({ db, key, owner }) === true;
+}
+
+function isKeptFor(lease: Lease, owner: ByteString): boolean {
+  const hold = findHold(lease, owner);
+  return hold !== undefined && hasKeptId(hold);
 }
 
 export const OWNER_ENDED = error(

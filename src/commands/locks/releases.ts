@@ -213,9 +213,7 @@ function endHold(context: KeyContext, key: ByteString, call: Release): boolean {
   const isNamed = keys.length === 1 ? hold.token === token : token > 0;
   // The minimum hold counts from the grant, so it doesn't matter when a copy arrives.
   const keptUntilMs = isNamed && keepMs > 0 ? grantedAtMs(hold) + keepMs : 0;
-  // A leader that has forgotten the owner may have let a late acquisition extend the kept lease.
-  const isKept = hasKeptId(hold) && hold.expiresAtMs === keptUntilMs;
   if (keptUntilMs <= keyspace.nowMs) release(context, lease, owner);
-  else if (!isKept) keyspace.extend(lease, owner, keptUntilMs, keptId);
+  else if (!hasKeptId(hold)) keyspace.extend(lease, owner, keptUntilMs, keptId);
   return isNamed;
 }

@@ -150,17 +150,25 @@ test.each(['', ' SHARED'])('a recovery period accepts final releases (%s)', (mod
   expect(releases.map((line) => ask(`KUNLOCK ${line}`))).toEqual([0, 1, 1]);
 });
 
-test.each(['', ' SHARED'])('KEEP undoes the late extension of a forgotten owner (%s)', (mode) => {
+test.each(['', ' SHARED'])('an owner stays ended as long as its kept lease lasts (%s)', (mode) => {
   const { cluster, ask } = start();
   const acquisition = `KLOCK k a 600000${mode}`;
-  const token = ask(acquisition);
-  const release = `KUNLOCK k a FINAL ${token} KEEP 2000`;
+  const release = `KUNLOCK k a FINAL ${ask(acquisition)} KEEP 2000`;
   expect(ask(release)).toBe(1);
-  const { endedOwners } = cluster.node(1).partition(1).policies;
-  endedOwners.expire(Number.MAX_SAFE_INTEGER);
-  expect([ask(acquisition), ask('PTTL k')]).toEqual([token, 600_000]);
-  expect([ask(release), ask('PTTL k')]).toEqual([1, 2_000]);
+  cluster.node(1).partition(1).policies.endedOwners.expire(Number.MAX_SAFE_INTEGER);
+  const late = [acquisition, 'KMLOCK 1 k a 600000', 'KEXTEND k a 600000', `${release}0`, 'PTTL k'];
+  expect(late.map((line) => ask(line))).toEqual([ENDED, ENDED, null, 1, 2_000]);
 });
+
+test.each(['SET k b', 'SET k b KEEPTTL', 'SET k b IFEQ a PX 5000', 'GETSET k b'])(
+  'the owner that replaces a kept lease has not ended: %s',
+  (line) => {
+    const { ask } = start();
+    ask(`KUNLOCK k a FINAL ${ask('KLOCK k a 60000')} KEEP 2000`);
+    ask(line);
+    expect(ask('KEXTEND k b 60000')).toEqual(TOKEN);
+  },
+);
 
 test('KEEP releases at once if the job has lasted longer', () => {
   const { cluster, ask } = start();
