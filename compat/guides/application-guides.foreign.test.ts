@@ -217,18 +217,14 @@ function describePrefixes(): void {
   });
 
   const lacksJava = lacks('java', fetchJavaPackages);
-  test.skipIf(lacksJava)('the example for Jedis respects its key prefix', async () => {
+  test.skipIf(lacksJava)('the example for Jedis takes and releases its lock', async () => {
     const program = `
       import java.util.*;
       import redis.clients.jedis.*;
-      import redis.clients.jedis.util.*;
       class Example {
         public static void main(String[] args) {
           var address = new HostAndPort("127.0.0.1", Integer.parseInt(args[0]));
-          var locks = RedisClient.builder().hostAndPort(address)
-              .keyPreProcessor(new PrefixedKeyArgumentPreProcessor("shop:")).build();
-          ${blocksOf('use/clients.md', 'Java', 'java')[1]}
-          locks.close();
+          ${blocksOf('use/clients.md', 'Java', 'java')[0]}
         }
         static void writeReport(long token) {}
       }`;
