@@ -1,4 +1,4 @@
-import { cp, rename, rm } from 'node:fs/promises';
+import { cp, readFile, rename, rm } from 'node:fs/promises';
 import { join } from 'node:path';
 import { expect, onTestFinished, test } from 'vitest';
 import { NodeGroup } from '../../harness/node-group.ts';
@@ -76,7 +76,11 @@ test('folders that are copied to new disks start, one at a time or all at once',
   for (const ids of [[1], [2], [3], [1, 2, 3]]) {
     await save(group, ids);
     await putBack(group, ids, 'cp');
+    const readMark = () => readFile(join(group.place(ids[0] ?? 0).folder, 'original'), 'utf8');
+    const copiedMark = await readMark();
     await start(group, ids);
+    // Until it has caught up and renewed its mark, the node counts as a copy in the next move.
+    await expect.poll(readMark).not.toBe(copiedMark);
     for (const id of ids) expect(await lock(group, id, 'held', 'bob')).toBeNull();
     // Only the copies of a majority begin a recovery period.
     expect(await group.ask(1, 'FENCEPOST', 'END-RECOVERY')).toBe(ids.length === 1 ? 0 : 1);
