@@ -28,6 +28,8 @@ mkdir -p "$GUESTS_FOLDER"
 [[ -e $GUESTS_FOLDER/lock || -z $(ls -A "$GUESTS_FOLDER") ]] ||
   fail "$GUESTS_FOLDER contains other files; set GUESTS_FOLDER to an empty folder"
 env -C "$GUESTS_FOLDER" bash "$PWD/test/guests/build.sh" || fail 'the build failed; see its log'
+# This build downloads packages, which the stages can't do.
+node -e "import('./test/harness/release-build.ts').then((it) => it.buildRelease(it.lastRelease))"
 
 GUESTS_RUN=$(mktemp -d "$GUESTS_FOLDER/run-XXXX")
 export GUESTS_FOLDER GUESTS_RUN
