@@ -102,7 +102,7 @@ test('negative control: without majority checks, the leader confirms the lock', 
     // case.
     for (let attempt = 1; attempt <= 5; attempt += 1) {
       const { token, replies } = await pauseLeader(group, `lock:${attempt}`);
-      // The KEXTEND gets LATE if the leader notices its pause, because the KLOCK has written the key.
+      // If the leader notices its pause, KEXTEND gets LATE, because KLOCK has written the key.
       if (replies[0] === token && replies[2] === 'owner') return;
     }
     expect.fail('the paused leader never confirmed the lock');
