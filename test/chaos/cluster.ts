@@ -13,6 +13,7 @@ import { NodeGroup } from '../harness/node-group.ts';
 import type { RunningProcess } from '../harness/running-process.ts';
 import type { Capabilities } from './abilities.ts';
 import { NamespaceNetwork } from './namespaces.ts';
+import { PauseBook } from './pause-book.ts';
 import { openDisk, openFolder, type Volume } from './volume.ts';
 
 export interface ClusterOptions {
@@ -65,6 +66,7 @@ const password = 'chaos';
 
 /** A `NodeGroup` whose nodes each have their own address, disk and clock, for injecting faults. */
 export class Cluster {
+  readonly pauses = new PauseBook();
   readonly network: ClusterNetwork;
   readonly places: readonly NodePlace[];
   readonly nodes = new Map<number, ClusterNode>();
@@ -160,6 +162,7 @@ export class Cluster {
         ownSession: true,
       });
       node.isPaused = false;
+      this.pauses.noteRunning(nodeId, monotonicMs());
     }
   }
 
@@ -175,6 +178,7 @@ export class Cluster {
 
   pause(nodeId: number): void {
     const node = this.getNode(nodeId);
+    this.pauses.notePause(nodeId, monotonicMs());
     node.process?.signal('SIGSTOP');
     node.isPaused = true;
     node.stoppedAtMs = monotonicMs();
@@ -185,6 +189,7 @@ export class Cluster {
     node.process?.signal('SIGCONT');
     node.isPaused = false;
     node.stoppedAtMs = monotonicMs();
+    this.pauses.noteRunning(nodeId, node.stoppedAtMs);
   }
 
   /** Blocks or unblocks all writes to a node's disk. */

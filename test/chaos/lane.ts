@@ -31,6 +31,8 @@ export interface LaneContext extends LaneHabits {
   readonly noteViolation: (sentence: string) => void;
   /** Returns whether a fault has stopped the node since `sinceMs`. */
   readonly wasStoppedSince: (nodeId: number, sinceMs: number) => boolean;
+  /** See `PauseBook.dateRefusal`. */
+  readonly dateRefusal: (nodeId: number, sentAtMs: number) => number;
 }
 
 const ownKeyCount = 3;
@@ -143,7 +145,7 @@ export class Lane {
       const outcome = outcomeOf(operation, commandSet, reply);
       const event: HistoryEvent = { operation, sentAtMs, answeredAtMs, outcome };
       if (outcome.kind === 'unknown') this.#noteUnknown(event);
-      else note(event);
+      else note(this.#withDate(event));
       recordHolder(this.#holds, event);
       if (operation.kind === 'release' && outcome.kind !== 'unknown') this.#turn = undefined;
     } catch (failure) {
@@ -159,6 +161,14 @@ export class Lane {
       }
       await this.#leave();
     }
+  }
+
+  #withDate(event: HistoryEvent): HistoryEvent {
+    const { operation, outcome, sentAtMs } = event;
+    const isPlain =
+      operation.kind === 'set' || (operation.kind === 'lock' && operation.waitMs === undefined);
+    if (!isPlain || outcome.kind !== 'no') return event;
+    return { ...event, sentAtMs: this.#context.dateRefusal(this.#place.nodeId, sentAtMs) };
   }
 
   #nextOperation(): Operation {

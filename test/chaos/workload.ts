@@ -14,6 +14,7 @@ export interface WorkloadOptions extends LaneHabits {
   readonly keyPrefix?: string;
   readonly lanes: number;
   readonly wasStoppedSince: (nodeId: number, sinceMs: number) => boolean;
+  readonly dateRefusal: (nodeId: number, sentAtMs: number) => number;
 }
 
 /** The clients of one round, and their history. They connect to all nodes. */
@@ -77,6 +78,7 @@ export function startLoadOn(
     pauses: false,
     longOwnerOneIn: 12,
     wasStoppedSince: () => false,
+    dateRefusal: (_, sentAtMs) => sentAtMs,
     ...options,
   });
   workload.start();

@@ -49,7 +49,7 @@ async function recordHistory(
   { cluster, partitionCount, faults, prng, minutes, rounds, lanes, tell }: CampaignOptions,
   watch: LeadershipWatch,
 ): Promise<readonly Call[]> {
-  const history = new History(cluster.places, prng);
+  const history = new History(cluster.places, cluster.pauses, prng);
   const order = shuffled(faults, prng);
   const busiestLeader = (): number => watch.busiestLeader();
   await cluster.start(cluster.nodeIds);

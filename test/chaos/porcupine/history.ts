@@ -4,6 +4,7 @@ import { extendScript, parseHolder } from '../../harness/lease-commands.ts';
 import type { Prng } from '../../harness/prng.ts';
 import { releaseScript } from '../../harness/request.ts';
 import type { NodePlace } from '../cluster.ts';
+import type { PauseBook } from '../pause-book.ts';
 
 /** A command and its outcome, as `model.go` reads them. */
 export interface Call extends Omit<Request, 'args'> {
@@ -39,14 +40,16 @@ const replyMsMax = 20_000;
 export class History {
   readonly calls: Call[] = [];
   readonly #places: readonly NodePlace[];
+  readonly #pauses: PauseBook;
   readonly #prng: Prng;
   readonly #unknownCounts = new Map<string, number>();
   #keys: string[] = [];
   #lastName = 0;
   #isStopping = false;
 
-  constructor(places: readonly NodePlace[], prng: Prng) {
+  constructor(places: readonly NodePlace[], pauses: PauseBook, prng: Prng) {
     this.#places = places;
+    this.#pauses = pauses;
     this.#prng = prng;
   }
 
@@ -66,9 +69,10 @@ export class History {
 
   /** Reads every key once more, so that a later fault can't undo a change unnoticed. */
   async readAll(): Promise<void> {
-    const connection = await Connection.tryOpen(this.#prng.pick(this.#places), replyMsMax);
+    const place = this.#prng.pick(this.#places);
+    const connection = await Connection.tryOpen(place, replyMsMax);
     for (const key of new Set(this.calls.map((call) => call.key))) {
-      const result = connection && (await this.#send(connection, readOf(key)));
+      const result = connection && (await this.#send(connection, place, readOf(key)));
       if (result === undefined) throw new Error(`${key} could not be read at the end`);
     }
     connection?.close();
@@ -79,13 +83,15 @@ export class History {
     /** The owners that this client may hold locks as. */
     const owners = new Map<string, string>();
     let connection: Connection | undefined;
+    let place: NodePlace | undefined;
     while (!this.#isStopping) {
       await elapse(prng.between(1, 10));
-      connection ??= await Connection.tryOpen(prng.pick(this.#places), connectMs);
+      if (connection === undefined || place === undefined) place = prng.pick(this.#places);
+      connection ??= await Connection.tryOpen(place, connectMs);
       if (connection === undefined) continue;
       const key = prng.pick(this.#keys);
       const request = isLock(key) ? this.#nextForLock(key, owners.get(key)) : nextCount(key, prng);
-      const result = await this.#send(connection, request);
+      const result = await this.#send(connection, place, request);
       const { kind, owner = '' } = request;
       if (kind === 'acquire' && result?.ok !== false) owners.set(key, owner);
       if (kind === 'release' && result !== undefined) owners.delete(key);
@@ -119,13 +125,20 @@ export class History {
   }
 
   /** Returns undefined if the command was refused, or its outcome is unknown. */
-  async #send(connection: Connection, request: Request): Promise<Result | undefined> {
+  async #send(
+    connection: Connection,
+    { nodeId }: NodePlace,
+    request: Request,
+  ): Promise<Result | undefined> {
     const { args, ...call } = request;
-    const sentMicros = Math.floor(monotonicMs() * 1_000);
+    const sentAtMs = monotonicMs();
     const reply = await connection.ask(args, replyMsMax).catch((failure: unknown) => {
       if (failure instanceof NoReply) return new Error('UNCERTAIN there was no reply');
       throw failure;
     });
+    const isTaken = call.kind === 'acquire' && reply === null && !args.includes('WAIT');
+    const datedMs = isTaken ? this.#pauses.dateRefusal(nodeId, sentAtMs) : sentAtMs;
+    const sentMicros = Math.floor(datedMs * 1_000);
     const times = { sentMicros, answeredMicros: Math.ceil(monotonicMs() * 1_000) };
     if (!(reply instanceof Error)) {
       const result = resultOf(request, reply);
