@@ -106,7 +106,7 @@ export class Campaign {
       queuingLanes: 4,
       pauses: true,
       wasStoppedSince: (nodeId, sinceMs) => cluster.wasStoppedSince(nodeId, sinceMs),
-      dateRefusal: (nodeId, sentAtMs) => cluster.pauses.dateRefusal(nodeId, sentAtMs),
+      pauseBook: cluster.pauses,
     });
     const keepsMajority = chosen.every((fault) => fault.keepsMajority);
     const pulse = keepsMajority ? new Pulse(cluster.places, partitionCount) : undefined;

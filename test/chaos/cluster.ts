@@ -162,7 +162,7 @@ export class Cluster {
         ownSession: true,
       });
       node.isPaused = false;
-      this.pauses.noteRunning(nodeId, monotonicMs());
+      this.pauses.noteLaunch(nodeId);
     }
   }
 
@@ -189,7 +189,7 @@ export class Cluster {
     node.process?.signal('SIGCONT');
     node.isPaused = false;
     node.stoppedAtMs = monotonicMs();
-    this.pauses.noteRunning(nodeId, node.stoppedAtMs);
+    this.pauses.noteResume(nodeId, node.stoppedAtMs);
   }
 
   /** Blocks or unblocks all writes to a node's disk. */

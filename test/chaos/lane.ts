@@ -5,6 +5,7 @@ import { elapse, monotonicMs } from '../harness/elapse.ts';
 import { type CommandSet, commandOf, outcomeOf, recordHolder } from '../harness/lease-commands.ts';
 import type { Prng } from '../harness/prng.ts';
 import type { KeyPool } from './key-pool.ts';
+import type { PauseBook, Sending } from './pause-book.ts';
 
 export interface NodeAddress extends ServerAddress {
   readonly nodeId: number;
@@ -31,8 +32,7 @@ export interface LaneContext extends LaneHabits {
   readonly noteViolation: (sentence: string) => void;
   /** Returns whether a fault has stopped the node since `sinceMs`. */
   readonly wasStoppedSince: (nodeId: number, sinceMs: number) => boolean;
-  /** See `PauseBook.dateRefusal`. */
-  readonly dateRefusal: (nodeId: number, sentAtMs: number) => number;
+  readonly pauseBook: PauseBook;
 }
 
 const ownKeyCount = 3;
@@ -68,6 +68,7 @@ export class Lane {
   #connection: Connection | undefined;
   #place: NodeAddress;
   #count = 0;
+  #lastSentMs = monotonicMs();
   #stopping = false;
   #turn: Turn | undefined;
   #killed: Connection | undefined;
@@ -133,6 +134,8 @@ export class Lane {
     const operation = this.#nextOperation();
     const commandSet = prng.pick(commandSets);
     const sentAtMs = monotonicMs();
+    const sending = { nodeId: this.#place.nodeId, sentAtMs, previousMs: this.#lastSentMs };
+    this.#lastSentMs = sentAtMs;
     try {
       const waitMs = replyMsMax + (operation.kind === 'lock' ? (operation.waitMs ?? 0) : 0);
       const reply = await connection.ask(commandOf(operation, commandSet), waitMs);
@@ -145,7 +148,7 @@ export class Lane {
       const outcome = outcomeOf(operation, commandSet, reply);
       const event: HistoryEvent = { operation, sentAtMs, answeredAtMs, outcome };
       if (outcome.kind === 'unknown') this.#noteUnknown(event);
-      else note(this.#withDate(event));
+      else note(this.#withDate(event, sending));
       recordHolder(this.#holds, event);
       if (operation.kind === 'release' && outcome.kind !== 'unknown') this.#turn = undefined;
     } catch (failure) {
@@ -163,12 +166,12 @@ export class Lane {
     }
   }
 
-  #withDate(event: HistoryEvent): HistoryEvent {
-    const { operation, outcome, sentAtMs } = event;
+  #withDate(event: HistoryEvent, sending: Sending): HistoryEvent {
+    const { operation, outcome } = event;
     const isPlain =
       operation.kind === 'set' || (operation.kind === 'lock' && operation.waitMs === undefined);
     if (!isPlain || outcome.kind !== 'no') return event;
-    return { ...event, sentAtMs: this.#context.dateRefusal(this.#place.nodeId, sentAtMs) };
+    return { ...event, sentAtMs: this.#context.pauseBook.dateRefusal(sending) };
   }
 
   #nextOperation(): Operation {

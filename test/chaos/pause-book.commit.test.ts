@@ -1,18 +1,45 @@
 import { expect, test } from 'vitest';
+import { event, no, release, set, yes } from '../checker/history-events.ts';
+import { Checker } from './checker.ts';
+import { lateBetween } from './disturbance.ts';
 import { PauseBook } from './pause-book.ts';
 
-test.each([
-  ['before the pause', 1, 900, 900],
-  ['during the pause', 1, 2_000, 1_000],
-  ['while the node settles', 1, 3_030, 1_000],
-  ['after the node has settled', 1, 4_500, 4_500],
-  ['to another node', 2, 2_000, 2_000],
-  ['during a pause that has not ended', 1, 60_000, 9_000],
-])('dates a refused acquisition that was sent %s', (_, nodeId, sentAtMs, datedMs) => {
+function pausedFrom1000To3000() {
   const book = new PauseBook();
   book.notePause(1, 1_000);
-  book.noteRunning(1, 3_000);
-  book.noteRunning(1, 8_000);
-  book.notePause(1, 9_000);
-  expect(book.dateRefusal(nodeId, sentAtMs)).toBe(datedMs);
+  book.noteResume(1, 3_000);
+  return book;
+}
+
+const firstAfterPause = { nodeId: 1, previousMs: 990, sentAtMs: 3_030 };
+
+test.each([
+  ['before the pause', { nodeId: 1, previousMs: 800, sentAtMs: 900 }, 900],
+  ['during the pause', { nodeId: 1, previousMs: 1_900, sentAtMs: 2_000 }, 1_000],
+  ['first after the pause', firstAfterPause, 1_000],
+  ['second after the pause', { nodeId: 1, previousMs: 3_030, sentAtMs: 3_200 }, 3_200],
+  ['to another node', { nodeId: 2, previousMs: 1_900, sentAtMs: 2_000 }, 2_000],
+])('dates a refused acquisition that was sent %s', (_, sending, datedMs) => {
+  expect(pausedFrom1000To3000().dateRefusal(sending)).toBe(datedMs);
+});
+
+test('a new process gets no allowance', () => {
+  const book = pausedFrom1000To3000();
+  book.noteLaunch(1);
+  expect(book.dateRefusal(firstAfterPause)).toBe(3_030);
+});
+
+test.each([
+  ['accepts a refusal after a release in the pause', 2_000, 0],
+  ['rejects a refusal after a release before the pause', 500, 1],
+])('the checker %s', (_, releasedAtMs, violationCount) => {
+  const sentAtMs = pausedFrom1000To3000().dateRefusal(firstAfterPause);
+  const history = [
+    event(0, set('a'), yes()),
+    event(releasedAtMs, release('a'), yes()),
+    { operation: set('b'), sentAtMs, answeredAtMs: 3_300, outcome: no },
+  ];
+  const checker = new Checker(1);
+  checker.addRound(history, lateBetween([]));
+  expect(checker.violations).toHaveLength(violationCount);
 });

@@ -1,5 +1,10 @@
-/** A resumed node may date new requests before its pause until it has settled. */
-const settleMsMax = 1_500;
+/** A request of a client that has one request in flight at a time. */
+export interface Sending {
+  readonly nodeId: number;
+  readonly sentAtMs: number;
+  /** When the client has sent its previous request, or has started. */
+  readonly previousMs: number;
+}
 
 interface Pause {
   readonly nodeId: number;
@@ -13,22 +18,28 @@ interface Pause {
  * (reference/rare-cases.md#a-free-lock-looks-taken). No other reply gets that allowance.
  */
 export class PauseBook {
-  readonly #pauses: Pause[] = [];
+  #pauses: Pause[] = [];
 
   notePause(nodeId: number, nowMs: number): void {
     this.#pauses.push({ nodeId, fromMs: nowMs, toMs: Number.POSITIVE_INFINITY });
   }
 
-  /** The node has resumed, or a new process has replaced it. */
-  noteRunning(nodeId: number, nowMs: number): void {
-    for (const pause of this.#pauses) {
-      if (pause.nodeId === nodeId) pause.toMs = Math.min(pause.toMs, nowMs);
-    }
+  noteResume(nodeId: number, nowMs: number): void {
+    const pause = this.#pauses.findLast((each) => each.nodeId === nodeId);
+    if (pause !== undefined) pause.toMs = Math.min(pause.toMs, nowMs);
   }
 
-  /** Returns the time from which a holder explains that a plain acquisition was refused. */
-  dateRefusal(nodeId: number, sentAtMs: number): number {
+  /** A new process has never been paused. */
+  noteLaunch(nodeId: number): void {
+    this.#pauses = this.#pauses.filter((each) => each.nodeId !== nodeId);
+  }
+
+  /**
+   * Returns the time from which a holder explains that an acquisition was refused. After the pause,
+   * only a client's first request can get an old date, because the reply waits for the settling.
+   */
+  dateRefusal({ nodeId, sentAtMs, previousMs }: Sending): number {
     const pause = this.#pauses.findLast((each) => each.nodeId === nodeId && each.fromMs < sentAtMs);
-    return pause !== undefined && sentAtMs < pause.toMs + settleMsMax ? pause.fromMs : sentAtMs;
+    return pause !== undefined && previousMs < pause.toMs ? pause.fromMs : sentAtMs;
   }
 }

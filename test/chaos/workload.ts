@@ -4,6 +4,7 @@ import { perform } from '../harness/lease-commands.ts';
 import type { Prng } from '../harness/prng.ts';
 import { KeyPool } from './key-pool.ts';
 import { Lane, type LaneHabits, type NodeAddress } from './lane.ts';
+import { PauseBook } from './pause-book.ts';
 
 export interface WorkloadOptions extends LaneHabits {
   readonly places: readonly NodeAddress[];
@@ -14,7 +15,7 @@ export interface WorkloadOptions extends LaneHabits {
   readonly keyPrefix?: string;
   readonly lanes: number;
   readonly wasStoppedSince: (nodeId: number, sinceMs: number) => boolean;
-  readonly dateRefusal: (nodeId: number, sentAtMs: number) => number;
+  readonly pauseBook: PauseBook;
 }
 
 /** The clients of one round, and their history. They connect to all nodes. */
@@ -78,7 +79,7 @@ export function startLoadOn(
     pauses: false,
     longOwnerOneIn: 12,
     wasStoppedSince: () => false,
-    dateRefusal: (_, sentAtMs) => sentAtMs,
+    pauseBook: new PauseBook(),
     ...options,
   });
   workload.start();

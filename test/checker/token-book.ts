@@ -13,7 +13,7 @@ interface TokenRecord {
  */
 export class TokenBook {
   readonly #records = new Map<number, TokenRecord>();
-  /** When each owner first requested each key. */
+  /** When each owner first requested each key, unless that request was refused. */
   readonly #askedAtMs = new Map<string, number>();
   readonly #repeated: string[] = [];
 
@@ -23,7 +23,7 @@ export class TokenBook {
 
   add({ operation, outcome, sentAtMs, answeredAtMs }: HistoryEvent): void {
     const { key } = operation;
-    if (operation.kind === 'set' || operation.kind === 'lock') {
+    if ((operation.kind === 'set' || operation.kind === 'lock') && outcome.kind !== 'no') {
       const name = nameOf(key, operation.owner);
       this.#askedAtMs.set(name, Math.min(sentAtMs, this.#askedAtMs.get(name) ?? sentAtMs));
     }

@@ -4,7 +4,7 @@ import { extendScript, parseHolder } from '../../harness/lease-commands.ts';
 import type { Prng } from '../../harness/prng.ts';
 import { releaseScript } from '../../harness/request.ts';
 import type { NodePlace } from '../cluster.ts';
-import type { PauseBook } from '../pause-book.ts';
+import type { PauseBook, Sending } from '../pause-book.ts';
 
 /** A command and its outcome, as `model.go` reads them. */
 export interface Call extends Omit<Request, 'args'> {
@@ -69,10 +69,9 @@ export class History {
 
   /** Reads every key once more, so that a later fault can't undo a change unnoticed. */
   async readAll(): Promise<void> {
-    const place = this.#prng.pick(this.#places);
-    const connection = await Connection.tryOpen(place, replyMsMax);
+    const connection = await Connection.tryOpen(this.#prng.pick(this.#places), replyMsMax);
     for (const key of new Set(this.calls.map((call) => call.key))) {
-      const result = connection && (await this.#send(connection, place, readOf(key)));
+      const result = connection && (await this.#send(connection, readOf(key)));
       if (result === undefined) throw new Error(`${key} could not be read at the end`);
     }
     connection?.close();
@@ -84,6 +83,7 @@ export class History {
     const owners = new Map<string, string>();
     let connection: Connection | undefined;
     let place: NodePlace | undefined;
+    let previousMs = monotonicMs();
     while (!this.#isStopping) {
       await elapse(prng.between(1, 10));
       if (connection === undefined || place === undefined) place = prng.pick(this.#places);
@@ -91,7 +91,9 @@ export class History {
       if (connection === undefined) continue;
       const key = prng.pick(this.#keys);
       const request = isLock(key) ? this.#nextForLock(key, owners.get(key)) : nextCount(key, prng);
-      const result = await this.#send(connection, place, request);
+      const sending = { nodeId: place.nodeId, sentAtMs: monotonicMs(), previousMs };
+      previousMs = sending.sentAtMs;
+      const result = await this.#send(connection, request, sending);
       const { kind, owner = '' } = request;
       if (kind === 'acquire' && result?.ok !== false) owners.set(key, owner);
       if (kind === 'release' && result !== undefined) owners.delete(key);
@@ -127,8 +129,8 @@ export class History {
   /** Returns undefined if the command was refused, or its outcome is unknown. */
   async #send(
     connection: Connection,
-    { nodeId }: NodePlace,
     request: Request,
+    sending?: Sending,
   ): Promise<Result | undefined> {
     const { args, ...call } = request;
     const sentAtMs = monotonicMs();
@@ -137,7 +139,7 @@ export class History {
       throw failure;
     });
     const isTaken = call.kind === 'acquire' && reply === null && !args.includes('WAIT');
-    const datedMs = isTaken ? this.#pauses.dateRefusal(nodeId, sentAtMs) : sentAtMs;
+    const datedMs = isTaken && sending ? this.#pauses.dateRefusal(sending) : sentAtMs;
     const sentMicros = Math.floor(datedMs * 1_000);
     const times = { sentMicros, answeredMicros: Math.ceil(monotonicMs() * 1_000) };
     if (!(reply instanceof Error)) {
