@@ -35,6 +35,8 @@ export class VoteChecker {
   readonly #uncounted = new Set<string>();
   /** For each key, when a lease last expired. */
   readonly #expiredAtMicros = new Map<string, number>();
+  /** When a replica has last started from a checkpoint, or installed a snapshot. */
+  #skippedAtMicros = Number.NEGATIVE_INFINITY;
   quorumCount = 0;
 
   constructor(book: LeaseBook, nowMicros: () => number) {
@@ -116,6 +118,20 @@ export class VoteChecker {
     const hasExpired = (this.#expiredAtMicros.get(key) ?? 0) >= sentAtMicros;
     if (hasExpired || this.#uncounted.has(owner)) return;
     check(isConfirmed, 'the release of a holder succeeds', () => owner);
+  }
+
+  /** Called when a process starts from a checkpoint, or installs a snapshot. */
+  skipped(): void {
+    this.#skippedAtMicros = this.#nowMicros();
+  }
+
+  /**
+   * Checks the reply to a release that a client with one address has sent again. Only memory has
+   * the first release, so a replica that has skipped it gives the reply of Redis.
+   */
+  releasedAgain(claim: Claim, isConfirmed: boolean, firstSentAtMicros: number): void {
+    if (this.#skippedAtMicros >= firstSentAtMicros) return;
+    this.released(claim, isConfirmed, firstSentAtMicros);
   }
 
   /** Checks that the lease has ended, after the client has released all that it needs to. */

@@ -270,7 +270,7 @@ export class RedlockClient {
       checker.isFree(job);
       this.#send(job, job.list.find((each) => each !== lastNode) ?? 1, 'release', 0, (isRight) => {
         const isInTime = scheduler.nowMicros < untilOf(limits.votesMsMin, sentAtMicros);
-        if (isRight !== undefined && isInTime) checker.released(job, isRight, sentAtMicros);
+        if (isRight !== undefined && isInTime) checker.releasedAgain(job, isRight, sentAtMicros);
       });
     });
   }

@@ -352,8 +352,10 @@ export class Nemesis {
       const replicas = members.map(({ process }) => process?.partitions?.[partition]?.raft);
       const ids = replicas.map((raft) => raft?.self);
       const leader = replicas.find((raft) => raft?.role === 'leader' && raft.leaderReady);
-      const { voters = [], outgoing = [] } = leader?.configuration ?? {};
-      if (outgoing.length > 0 || voters.length !== members.length) return false;
+      // Until the leader has committed the end of a change, the others still need the old voters.
+      if (leader === undefined || leader.changing) return false;
+      const { voters } = leader.configuration;
+      if (voters.length !== members.length) return false;
       if (ids.some((id) => id === undefined || !voters.includes(id))) return false;
     }
     return true;

@@ -653,6 +653,7 @@ export class World {
       snapshotInstalled: (nodeId, partition, index) => {
         this.installCount += 1;
         this.finals.skipped(nodeId, { id: partition, index }, false);
+        this.votes.skipped();
         this.#trace?.tell(`node ${nodeId} installs partition ${partition} at ${index}`);
         group(partition)?.snapshotInstalled(nodeId, index);
       },
@@ -666,6 +667,7 @@ export class World {
       },
       recovered: (nodeId, partition, log) => {
         this.finals.skipped(nodeId, { id: partition, index: log.baseIndex }, true);
+        this.votes.skipped();
         group(partition)?.started(nodeId, log);
       },
       powerLost: () => {
