@@ -20,7 +20,8 @@ const calm: Circumstances = {
 
 /** One connection that has sent steps with the ids 1, 2, … */
 class History {
-  readonly checker = new PipelineChecker();
+  nowMicros = 0;
+  readonly checker = new PipelineChecker(() => this.nowMicros);
 
   constructor(...kinds: readonly (StepKind | 'ephemeral-lock')[]) {
     for (const given of kinds) {
@@ -52,8 +53,9 @@ class History {
     return this;
   }
 
-  answer(id: number, reply: Reply): this {
-    this.checker.answered(id, reply);
+  answer(id: number, reply: Reply, datedAtMicros = this.nowMicros): this {
+    const span = { datedAtMicros, readAtMicros: this.nowMicros, answeredAtMicros: this.nowMicros };
+    this.checker.answered(id, reply, span);
     return this;
   }
 
@@ -197,6 +199,19 @@ describe('the pipeline checker', () => {
     history.checker.sent(2, { id: history.checker.nextId(), kind: 'incr' });
     history.put('count', '2').checker.powerLost();
     expect(() => history.finish()).toThrow(ran);
+  });
+
+  test("accepts a refusal for a holder from the node's pause, but not from before it", () => {
+    const refuse = (pausedAtMicros: number) => () => {
+      const history = new History('set-nx', 'append').put('flag', '1');
+      history.nowMicros = 2_000_000;
+      history.remove('flag').put('trail', '2;');
+      history.nowMicros = 4_000_000;
+      history.checker.sent(2, { id: history.checker.nextId(), kind: 'set-nx' });
+      history.answer(3, NULL, pausedAtMicros);
+    };
+    expect(refuse(1_000_000)).not.toThrow();
+    expect(refuse(3_000_000)).toThrow('a read sees the earlier writes');
   });
 
   test('lets a node that has installed a snapshot repeat an acquisition, but only in order', () => {

@@ -13,7 +13,7 @@ import {
   writeReplyOf,
 } from '../clients/pipeline-step.ts';
 import { type Circumstances, mayBeUncertain } from './certainty.ts';
-import { hadNoEffect } from './reply-checker.ts';
+import { hadNoEffect, type Span, spanOfRefusal } from './reply-checker.ts';
 import { check, couldFail } from './violation.ts';
 
 /** A step that was sent. A *position* counts the committed changes of the shared keys. */
@@ -21,7 +21,8 @@ interface Sent {
   readonly step: Step;
   /** The steps of its connection, oldest first, including this one. */
   readonly connection: readonly Sent[];
-  readonly sentAt: number;
+  /** For a refused acquisition, this moves back to its date; see `spanOfRefusal`. */
+  sentAt: number;
   /** The highest id when this step was answered. Steps with higher ids follow it in the log. */
   lastIdAtReply: number;
   /** Whether a machine lost power before the entry behind its ephemeral reply was committed. */
@@ -44,6 +45,9 @@ export class PipelineChecker {
   #state: PipelineState = { trail: null, count: null, flag: null, list: [], lock: null };
   /** By position. */
   readonly #states: PipelineState[] = [this.#state];
+  /** When each position was reached. */
+  readonly #reachedAtMicros = [0];
+  readonly #nowMicros: () => number;
   /** The positions at which elements were removed that no client has received so far. */
   readonly #undelivered = new Map<string, number>();
   /** Ephemeral replies can precede the commit, so they are checked at the end. */
@@ -52,6 +56,10 @@ export class PipelineChecker {
   #lastRunId = 0;
   #lastId = 0;
   checkedCount = 0;
+
+  constructor(nowMicros: () => number) {
+    this.#nowMicros = nowMicros;
+  }
 
   nextId(): number {
     this.#lastId += 1;
@@ -104,8 +112,13 @@ export class PipelineChecker {
     for (const sent of this.#connections.get(connectionId) ?? []) freeze(sent);
   }
 
-  answered(id: number, reply: Reply): void {
+  answered(id: number, reply: Reply, span: Span): void {
     const sent = this.#get(id);
+    if (reply.kind === 'null' && (sent.step.kind === 'set-nx' || sent.step.kind === 'lock')) {
+      const { readAtMicros } = spanOfRefusal(span);
+      const datedAt = this.#reachedAtMicros.findLastIndex((micros) => micros <= readAtMicros);
+      sent.sentAt = Math.min(sent.sentAt, datedAt);
+    }
     freeze(sent);
     sent.lastIdAtReply = this.#lastId;
     couldFail(onlyDocumented);
@@ -180,6 +193,7 @@ export class PipelineChecker {
   #advance(state: PipelineState, id: number | undefined): void {
     this.#state = state;
     this.#states.push(state);
+    this.#reachedAtMicros.push(this.#nowMicros());
     if (id === undefined) return;
     const sent = this.#get(id);
     if (!mayRepeat(sent))

@@ -80,8 +80,8 @@ export class PipelineClient {
       connection.socket?.delaySending(prng.below(Math.ceil(spanMicros / steps.length) + 1));
       connection.ask(
         requests.at(-1) ?? [],
-        (reply) => {
-          checker.answered(step.id, reply);
+        (reply, span) => {
+          checker.answered(step.id, reply, span);
           if (step === steps.at(-1) && !halfCloses) this.#think();
         },
         (find) => checker.read(step.id, find),

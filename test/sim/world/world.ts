@@ -120,7 +120,7 @@ export class World {
   readonly queues: QueueChecker;
   readonly collections: CollectionChecker;
   readonly ephemeral = new EphemeralChecker();
-  readonly pipelines = new PipelineChecker();
+  readonly pipelines = new PipelineChecker(() => this.scheduler.nowMicros);
   readonly logins = new LoginChecker(() => this.scheduler.nowMicros);
   readonly tokens = new TokenChecker();
   readonly votes: VoteChecker;
