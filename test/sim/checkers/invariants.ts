@@ -108,7 +108,6 @@ export const generalInvariants = [
   'a silent connection keeps no lock from others',
   'a token that was written is not revoked',
   'the counts of waits return to zero',
-  'every table ends empty',
 
   ...queueInvariants,
 
@@ -268,6 +267,7 @@ type ScenarioInvariant =
   | 'a replaced node is healthy'
   | 'a needed voter keeps its log'
   | 'no lock is left behind'
+  | 'every table ends empty'
   | 'no lock is granted while an old holder may have it'
   | 'a lock is back once its time to live has passed'
   | 'a recovery period refuses with TRYAGAIN'
