@@ -1,8 +1,10 @@
 import type { AppliedEffect } from '../../../src/keyspace/effect.ts';
 import { nodeOfGrant } from '../../../src/keyspace/grant.ts';
 import type { Lease } from '../../../src/keyspace/lease.ts';
+import { partitionOfSlot, slotOf } from '../../../src/keyspace/slot.ts';
 import { recordNameOf } from '../../../src/policies/redlock/vote-record.ts';
 import { stringsOf } from '../clients/collection-request.ts';
+import type { ObservedMemory } from './final-checker.ts';
 import type { Invariant } from './invariants.ts';
 import type { LeaseBook } from './lease-book.ts';
 import { type Span, spanOfRefusal } from './reply-checker.ts';
@@ -28,6 +30,7 @@ export interface Claim {
  */
 export class VoteChecker {
   readonly #book: LeaseBook;
+  readonly #partitionCount: number;
   readonly #nowMicros: () => number;
   /** For each key, the last client that was told that it holds the lock. */
   readonly #holders = new Map<string, { readonly owner: string; readonly untilMicros: number }>();
@@ -35,12 +38,15 @@ export class VoteChecker {
   readonly #uncounted = new Set<string>();
   /** For each key, when a lease last expired. */
   readonly #expiredAtMicros = new Map<string, number>();
-  /** When a replica has last started from a checkpoint, or installed a snapshot. */
-  #skippedAtMicros = Number.NEGATIVE_INFINITY;
+  /** By node and partition: when it last started from a checkpoint, or installed a snapshot. */
+  readonly #skippedAtMicros = new Map<string, number>();
+  /** By partition: the latest of those times after which the replica has led. */
+  readonly #leaderSkippedAtMicros = new Map<number, number>();
   quorumCount = 0;
 
-  constructor(book: LeaseBook, nowMicros: () => number) {
+  constructor(book: LeaseBook, partitionCount: number, nowMicros: () => number) {
     this.#book = book;
+    this.#partitionCount = partitionCount;
     this.#nowMicros = nowMicros;
   }
 
@@ -121,16 +127,23 @@ export class VoteChecker {
   }
 
   /** Called when a process starts from a checkpoint, or installs a snapshot. */
-  skipped(): void {
-    this.#skippedAtMicros = this.#nowMicros();
+  skipped(nodeId: number, partition: number): void {
+    this.#skippedAtMicros.set(`${nodeId}:${partition}`, this.#nowMicros());
+  }
+
+  observe(nodeId: number, { id, raft }: Pick<ObservedMemory, 'id' | 'raft'>): void {
+    if (!raft.isLeader) return;
+    const micros = this.#skippedAtMicros.get(`${nodeId}:${id}`) ?? 0;
+    this.#leaderSkippedAtMicros.set(id, Math.max(micros, this.#leaderSkippedAtMicros.get(id) ?? 0));
   }
 
   /**
    * Checks the reply to a release that a client with one address has sent again. Only memory has
-   * the first release, so a replica that has skipped it gives the reply of Redis.
+   * the first release, so a leader that has skipped it gives the reply of Redis.
    */
   releasedAgain(claim: Claim, isConfirmed: boolean, firstSentAtMicros: number): void {
-    if (this.#skippedAtMicros >= firstSentAtMicros) return;
+    const partition = partitionOfSlot(slotOf(claim.key), this.#partitionCount);
+    if ((this.#leaderSkippedAtMicros.get(partition) ?? 0) >= firstSentAtMicros) return;
     this.released(claim, isConfirmed, firstSentAtMicros);
   }
 

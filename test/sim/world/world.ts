@@ -181,7 +181,7 @@ export class World {
     this.collections = new CollectionChecker(this.book);
     this.queues = new QueueChecker(this.book);
     this.asyncWaits = new AsyncWaitChecker(this.book);
-    this.votes = new VoteChecker(this.book, () => scheduler.nowMicros);
+    this.votes = new VoteChecker(this.book, profile.partitionCount, () => scheduler.nowMicros);
     const trace = (line: string): void => this.#trace?.tell(line);
     const { book } = this;
     const nowMicros = (): number => scheduler.nowMicros;
@@ -297,6 +297,7 @@ export class World {
       if (partitions === undefined || node.process?.alive !== true) continue;
       for (const partition of partitions) {
         this.finals.observe(nodeId, partition);
+        this.votes.observe(nodeId, partition);
         this.groups[partition.id]?.observe(nodeId, partition);
         const waiting = node.process.router?.partitions.get(partition.id).queue.all ?? [];
         const { nowMs } = partition.keyspace;
@@ -653,7 +654,7 @@ export class World {
       snapshotInstalled: (nodeId, partition, index) => {
         this.installCount += 1;
         this.finals.skipped(nodeId, { id: partition, index }, false);
-        this.votes.skipped();
+        this.votes.skipped(nodeId, partition);
         this.#trace?.tell(`node ${nodeId} installs partition ${partition} at ${index}`);
         group(partition)?.snapshotInstalled(nodeId, index);
       },
@@ -667,7 +668,7 @@ export class World {
       },
       recovered: (nodeId, partition, log) => {
         this.finals.skipped(nodeId, { id: partition, index: log.baseIndex }, true);
-        this.votes.skipped();
+        this.votes.skipped(nodeId, partition);
         group(partition)?.started(nodeId, log);
       },
       powerLost: () => {
@@ -691,6 +692,7 @@ export class World {
         this.#observeTokens();
         for (const partition of this.#node(nodeId).process?.partitions ?? []) {
           this.finals.observe(nodeId, partition);
+          this.votes.observe(nodeId, partition);
           group(partition.id)?.observe(nodeId, partition);
         }
       },
