@@ -5,7 +5,7 @@ import { elapse, monotonicMs } from '../harness/elapse.ts';
 import { type CommandSet, commandOf, outcomeOf, recordHolder } from '../harness/lease-commands.ts';
 import type { Prng } from '../harness/prng.ts';
 import type { KeyPool } from './key-pool.ts';
-import type { PauseBook, Sending } from './pause-book.ts';
+import type { PauseBook } from './pause-book.ts';
 
 export interface NodeAddress extends ServerAddress {
   readonly nodeId: number;
@@ -130,7 +130,7 @@ export class Lane {
   }
 
   async #step(connection: Connection): Promise<void> {
-    const { prng, note, noteRefusal, noteViolation } = this.#context;
+    const { prng, note, noteRefusal, noteViolation, pauseBook } = this.#context;
     const operation = this.#nextOperation();
     const commandSet = prng.pick(commandSets);
     const sentAtMs = monotonicMs();
@@ -138,7 +138,8 @@ export class Lane {
     this.#lastSentMs = sentAtMs;
     try {
       const waitMs = replyMsMax + (operation.kind === 'lock' ? (operation.waitMs ?? 0) : 0);
-      const reply = await connection.ask(commandOf(operation, commandSet), waitMs);
+      const args = commandOf(operation, commandSet);
+      const reply = await connection.ask(args, waitMs);
       const answeredAtMs = monotonicMs();
       if (reply instanceof Error && isRefusal(reply)) {
         noteRefusal();
@@ -146,9 +147,10 @@ export class Lane {
         return;
       }
       const outcome = outcomeOf(operation, commandSet, reply);
-      const event: HistoryEvent = { operation, sentAtMs, answeredAtMs, outcome };
+      const datedAtMs = pauseBook.date(sending, args, reply);
+      const event: HistoryEvent = { operation, sentAtMs: datedAtMs, answeredAtMs, outcome };
       if (outcome.kind === 'unknown') this.#noteUnknown(event);
-      else note(this.#withDate(event, sending));
+      else note(event);
       recordHolder(this.#holds, event);
       if (operation.kind === 'release' && outcome.kind !== 'unknown') this.#turn = undefined;
     } catch (failure) {
@@ -164,14 +166,6 @@ export class Lane {
       }
       await this.#leave();
     }
-  }
-
-  #withDate(event: HistoryEvent, sending: Sending): HistoryEvent {
-    const { operation, outcome } = event;
-    const isPlain =
-      operation.kind === 'set' || (operation.kind === 'lock' && operation.waitMs === undefined);
-    if (!isPlain || outcome.kind !== 'no') return event;
-    return { ...event, sentAtMs: this.#context.pauseBook.dateRefusal(sending) };
   }
 
   #nextOperation(): Operation {

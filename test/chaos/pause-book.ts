@@ -1,3 +1,5 @@
+import type { PlainReply } from '../harness/connection.ts';
+
 /** A request of a client that has one request in flight at a time. */
 export interface Sending {
   readonly nodeId: number;
@@ -35,10 +37,13 @@ export class PauseBook {
   }
 
   /**
-   * Returns the time from which a holder explains that an acquisition was refused. After the pause,
+   * Returns the earliest time at which the state of a lock may explain a reply. After the pause,
    * only a client's first request can get an old date, because the reply waits for the settling.
    */
-  dateRefusal({ nodeId, sentAtMs, previousMs }: Sending): number {
+  date(sending: Sending, args: readonly string[], reply: PlainReply): number {
+    const { nodeId, sentAtMs, previousMs } = sending;
+    const isPlainAcquisition = args[0] === 'SET' || (args[0] === 'KLOCK' && !args.includes('WAIT'));
+    if (!isPlainAcquisition || reply !== null) return sentAtMs;
     const pause = this.#pauses.findLast((each) => each.nodeId === nodeId && each.fromMs < sentAtMs);
     return pause !== undefined && previousMs < pause.toMs ? pause.fromMs : sentAtMs;
   }

@@ -138,8 +138,7 @@ export class History {
       if (failure instanceof NoReply) return new Error('UNCERTAIN there was no reply');
       throw failure;
     });
-    const isTaken = call.kind === 'acquire' && reply === null && !args.includes('WAIT');
-    const datedMs = isTaken && sending ? this.#pauses.dateRefusal(sending) : sentAtMs;
+    const datedMs = sending ? this.#pauses.date(sending, args, reply) : sentAtMs;
     const sentMicros = Math.floor(datedMs * 1_000);
     const times = { sentMicros, answeredMicros: Math.ceil(monotonicMs() * 1_000) };
     if (!(reply instanceof Error)) {
