@@ -214,4 +214,16 @@ describe('rejects histories from a broken server:', () => {
     const history = [event(0, lock('a'), yes(7)), event(100, other, yes(6))];
     expect(check(history)).toEqual(['token 6 was given when 7 was known']);
   });
+
+  test('such a grant to an owner whose earlier request was refused', () => {
+    const other = (operation: Operation): Operation => ({ ...operation, key: 'lock:2' });
+    const history = [
+      event(0, other(lock('c')), yes(1)),
+      event(50, other(lock('b')), no),
+      event(100, other(release('c')), yes()),
+      event(150, lock('a'), yes(7)),
+      event(200, other(lock('b')), yes(6)),
+    ];
+    expect(check(history)).toEqual(['token 6 was given when 7 was known']);
+  });
 });
