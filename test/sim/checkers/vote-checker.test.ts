@@ -4,34 +4,35 @@ import type { LeaseBook } from './lease-book.ts';
 import { VoteChecker } from './vote-checker.ts';
 
 const claim = { key: 'redlock:0', owner: 'a' };
-const invariant = 'the release of a holder succeeds';
 const partitionCount = 2;
 const own = partitionOfSlot(slotOf(claim.key), partitionCount);
-const releasedAtMicros = 100;
 
-/** Node 1 installs a snapshot, and then one node leads that partition. */
-function afterSnapshot({ micros = 200, partition = own, leaderId = 1 }) {
-  const checker = new VoteChecker({} as LeaseBook, partitionCount, () => micros);
-  checker.skipped(1, partition);
-  for (const nodeId of [1, 2]) {
-    checker.observe(nodeId, { id: partition, raft: { isLeader: nodeId === leaderId, term: 1 } });
+/** A release follows entry 10. Then node 1 installs a snapshot, and some nodes lead in turn. */
+function hasSkippedRelease({ index = 11, partition = own, leaderIds = [1] }) {
+  const checker = new VoteChecker({} as LeaseBook, partitionCount, () => 0);
+  checker.committed(own, 10, []);
+  const hasSkipped = checker.watchSkips(claim);
+  checker.committed(own, 11, []);
+  checker.skipped(1, partition, index);
+  for (const leaderId of leaderIds) {
+    for (const nodeId of [1, 2]) {
+      checker.observe(nodeId, { id: partition, raft: { isLeader: nodeId === leaderId, term: 1 } });
+    }
   }
-  return checker;
+  return hasSkipped();
 }
 
-test('a repeated release may get 0 from a leader that has skipped the first one', () => {
-  expect(() => afterSnapshot({}).releasedAgain(claim, false, releasedAtMicros)).not.toThrow();
+test.each([
+  ['of the leader', {}],
+  ['of a leader that has stepped down since', { leaderIds: [1, 2] }],
+])('a snapshot %s excuses a 0 for a repeated release', (_, snapshot) => {
+  expect(hasSkippedRelease(snapshot)).toBe(true);
 });
 
 test.each([
-  ['before the first release', { micros: 50 }],
-  ['of a follower', { leaderId: 2 }],
+  ['from before the first release', { index: 10 }],
+  ['of a follower', { leaderIds: [2] }],
   ['of another partition', { partition: 3 - own }],
 ])("a snapshot %s doesn't excuse a 0 for a repeated release", (_, snapshot) => {
-  const checker = afterSnapshot(snapshot);
-  expect(() => checker.releasedAgain(claim, false, releasedAtMicros)).toThrow(invariant);
-});
-
-test("a snapshot doesn't excuse the release of a list, whose votes are in the log", () => {
-  expect(() => afterSnapshot({}).released(claim, false, releasedAtMicros)).toThrow(invariant);
+  expect(hasSkippedRelease(snapshot)).toBe(false);
 });

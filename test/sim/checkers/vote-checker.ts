@@ -38,10 +38,12 @@ export class VoteChecker {
   readonly #uncounted = new Set<string>();
   /** For each key, when a lease last expired. */
   readonly #expiredAtMicros = new Map<string, number>();
-  /** By node and partition: when it last started from a checkpoint, or installed a snapshot. */
-  readonly #skippedAtMicros = new Map<string, number>();
-  /** By partition: the latest of those times after which the replica has led. */
-  readonly #leaderSkippedAtMicros = new Map<number, number>();
+  /** By partition. */
+  readonly #committedIndexes = new Map<number, number>();
+  /** By node and partition: the index of the checkpoint or snapshot that its state comes from. */
+  readonly #skippedIndexes = new Map<string, number>();
+  /** By partition: the highest such index of any leader, as a reply can outlast its leader. */
+  readonly #leaderSkippedIndexes = new Map<number, number>();
   quorumCount = 0;
 
   constructor(book: LeaseBook, partitionCount: number, nowMicros: () => number) {
@@ -50,7 +52,8 @@ export class VoteChecker {
     this.#nowMicros = nowMicros;
   }
 
-  committed(effects: readonly AppliedEffect[]): void {
+  committed(partition: number, index: number, effects: readonly AppliedEffect[]): void {
+    this.#committedIndexes.set(partition, index);
     for (const effect of effects) {
       if (effect.kind === 'delete' || effect.kind === 'expire') {
         if (effect.kind === 'expire') this.#expiredAtMicros.set(effect.key, this.#nowMicros());
@@ -127,24 +130,26 @@ export class VoteChecker {
   }
 
   /** Called when a process starts from a checkpoint, or installs a snapshot. */
-  skipped(nodeId: number, partition: number): void {
-    this.#skippedAtMicros.set(`${nodeId}:${partition}`, this.#nowMicros());
+  skipped(nodeId: number, partition: number, index: number): void {
+    this.#skippedIndexes.set(`${nodeId}:${partition}`, index);
   }
 
   observe(nodeId: number, { id, raft }: Pick<ObservedMemory, 'id' | 'raft'>): void {
     if (!raft.isLeader) return;
-    const micros = this.#skippedAtMicros.get(`${nodeId}:${id}`) ?? 0;
-    this.#leaderSkippedAtMicros.set(id, Math.max(micros, this.#leaderSkippedAtMicros.get(id) ?? 0));
+    const index = this.#skippedIndexes.get(`${nodeId}:${id}`) ?? 0;
+    this.#leaderSkippedIndexes.set(id, Math.max(index, this.#leaderSkippedIndexes.get(id) ?? 0));
   }
 
   /**
-   * Checks the reply to a release that a client with one address has sent again. Only memory has
-   * the first release, so a leader that has skipped it gives the reply of Redis.
+   * Called before the first release of a client with one address. Only memory will have that
+   * release, so a leader that has skipped its entry answers a repetition as Redis does.
+   *
+   * @returns a function that says whether a leader has skipped an entry from after this call
    */
-  releasedAgain(claim: Claim, isConfirmed: boolean, firstSentAtMicros: number): void {
-    const partition = partitionOfSlot(slotOf(claim.key), this.#partitionCount);
-    if ((this.#leaderSkippedAtMicros.get(partition) ?? 0) >= firstSentAtMicros) return;
-    this.released(claim, isConfirmed, firstSentAtMicros);
+  watchSkips({ key }: Claim): () => boolean {
+    const partition = partitionOfSlot(slotOf(key), this.#partitionCount);
+    const index = this.#committedIndexes.get(partition) ?? 0;
+    return () => (this.#leaderSkippedIndexes.get(partition) ?? 0) > index;
   }
 
   /** Checks that the lease has ended, after the client has released all that it needs to. */

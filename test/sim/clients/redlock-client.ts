@@ -247,8 +247,8 @@ export class RedlockClient {
     const isSentAgain = prng.oneIn(2);
     const acquired: OnAnswer = (isDone) => {
       if (!isDone || !this.#trust(job, request)) return;
-      const extensions = isSentAgain ? [] : job.list;
-      this.#finishThroughAny(job, extensions, isSentAgain ? second : prng.pick(job.list));
+      if (isSentAgain) this.#releaseTwice(job, second, first !== second);
+      else this.#finishThroughAny(job, job.list, prng.pick(job.list));
     };
     this.#send(job, first, 'acquire', request.ttlMs, (isDone, span) => {
       if (isSentAgain && isDone) this.#send(job, second, 'acquire', request.ttlMs, acquired);
@@ -258,19 +258,24 @@ export class RedlockClient {
   }
 
   #finishThroughAny(job: Job, [next, ...others]: readonly number[], lastNode: number): void {
+    if (next === undefined) return this.#releaseTwice(job, lastNode, false);
+    const goOn: OnAnswer = (isDone) => isDone && this.#finishThroughAny(job, others, lastNode);
+    this.#send(job, next, 'extend', Math.max(...ttlsMs), goOn);
+  }
+
+  #releaseTwice(job: Job, lastNode: number, hasTwoVotes: boolean): void {
     const { checker, scheduler } = this.#options;
-    if (next !== undefined) {
-      const goOn: OnAnswer = (isDone) => isDone && this.#finishThroughAny(job, others, lastNode);
-      return this.#send(job, next, 'extend', Math.max(...ttlsMs), goOn);
-    }
     this.#leave(job);
     const sentAtMicros = scheduler.nowMicros;
+    const hasSkipped = checker.watchSkips(job);
     this.#send(job, lastNode, 'release', 0, (isDone) => {
       if (!isDone) return;
       checker.isFree(job);
       this.#send(job, job.list.find((each) => each !== lastNode) ?? 1, 'release', 0, (isRight) => {
         const isInTime = scheduler.nowMicros < untilOf(limits.votesMsMin, sentAtMicros);
-        if (isRight !== undefined && isInTime) checker.releasedAgain(job, isRight, sentAtMicros);
+        if (isRight === undefined || !isInTime) return;
+        // Votes through two nodes are in the log, so a snapshot has them too.
+        if (hasTwoVotes || !hasSkipped()) checker.released(job, isRight, sentAtMicros);
       });
     });
   }

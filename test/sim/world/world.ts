@@ -356,7 +356,7 @@ export class World {
     const founders = [...foundersOf(profile).keys()].map((id) => replicaOf(id, firstIncarnation));
     return Array.from({ length: profile.partitionCount + 1 }, (_, partition) => {
       const onCommitted: OnCommitted = (entry, effects) => {
-        this.votes.committed(effects);
+        this.votes.committed(partition, entry.index, effects);
         this.logins.committed(partition, entry.index, effects);
         for (const each of effects) {
           this.pipelines.committed(each);
@@ -654,7 +654,7 @@ export class World {
       snapshotInstalled: (nodeId, partition, index) => {
         this.installCount += 1;
         this.finals.skipped(nodeId, { id: partition, index }, false);
-        this.votes.skipped(nodeId, partition);
+        this.votes.skipped(nodeId, partition, index);
         this.#trace?.tell(`node ${nodeId} installs partition ${partition} at ${index}`);
         group(partition)?.snapshotInstalled(nodeId, index);
       },
@@ -668,7 +668,7 @@ export class World {
       },
       recovered: (nodeId, partition, log) => {
         this.finals.skipped(nodeId, { id: partition, index: log.baseIndex }, true);
-        this.votes.skipped(nodeId, partition);
+        this.votes.skipped(nodeId, partition, log.baseIndex);
         group(partition)?.started(nodeId, log);
       },
       powerLost: () => {
