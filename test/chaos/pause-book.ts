@@ -42,7 +42,7 @@ export class PauseBook {
    */
   date(sending: Sending, args: readonly string[], reply: PlainReply): number {
     const { nodeId, sentAtMs, previousMs } = sending;
-    const isPlainAcquisition = args[0] === 'SET' || (args[0] === 'KLOCK' && !args.includes('WAIT'));
+    const isPlainAcquisition = args[0] === 'KLOCK' ? !args.includes('WAIT') : args.includes('NX');
     if (!isPlainAcquisition || reply !== null) return sentAtMs;
     const pause = this.#pauses.findLast((each) => each.nodeId === nodeId && each.fromMs < sentAtMs);
     return pause !== undefined && previousMs < pause.toMs ? pause.fromMs : sentAtMs;

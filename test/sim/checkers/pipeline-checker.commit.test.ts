@@ -214,6 +214,21 @@ describe('the pipeline checker', () => {
     expect(refuse(3_000_000)).toThrow('a read sees the earlier writes');
   });
 
+  test("gives a pause's date to no other reply, and keeps the order of a connection", () => {
+    const stale = 'a read sees the earlier writes';
+    const afterRemoval = (connectionId: number, kind: StepKind) => () => {
+      const history = new History('set-nx', 'exec').put('flag', '1');
+      history.nowMicros = 2_000_000;
+      history.remove('flag').put('trail', '2;');
+      history.nowMicros = 4_000_000;
+      history.checker.sent(connectionId, { id: history.checker.nextId(), kind });
+      history.answer(3, NULL, 1_000_000);
+    };
+    expect(afterRemoval(2, 'set-nx')).not.toThrow();
+    expect(afterRemoval(2, 'get-trail')).toThrow(stale);
+    expect(afterRemoval(1, 'set-nx')).toThrow(stale);
+  });
+
   test('lets a node that has installed a snapshot repeat an acquisition, but only in order', () => {
     const history = new History('lock', 'incr');
     history.checker.read(1, () => ({ ...calm, hasInstalledSnapshot: true }));
