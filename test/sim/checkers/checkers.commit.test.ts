@@ -115,6 +115,19 @@ describe('MemberChecker', () => {
     expect(() => logOf(checker, final)).toThrow('through a joint configuration');
   });
 
+  test('lets a leader withdraw a committed change only if a successor has committed it', () => {
+    const withdrawAfterCommitIn = (term: number) => (): void => {
+      const checker = new MemberChecker('a group', founders);
+      const log = logOf(checker, joint);
+      checker.committed(entryOf(1, joint), term);
+      const withdrawal = entryOf(2, { voters: founders, outgoing: [], learners: [] });
+      log.written([withdrawal]);
+      checker.appended(log, withdrawal);
+    };
+    expect(withdrawAfterCommitIn(2)).not.toThrow();
+    expect(withdrawAfterCommitIn(1)).toThrow('through a joint configuration');
+  });
+
   test('detects two uncommitted changes', () => {
     const checker = new MemberChecker('a group', founders);
     const log = logOf(checker, joint, final);

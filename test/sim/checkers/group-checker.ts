@@ -274,7 +274,7 @@ export class GroupChecker {
       if (raft.role === 'leader') this.#checkOnMajority(entry, raft);
       this.#committed.push({ entry, inTerm: raft.term, digest: '' });
       this.counts.committed += 1;
-      if (entry.kind === 'configuration') this.members.committed(entry);
+      if (entry.kind === 'configuration') this.members.committed(entry, raft.term);
       if (entry.kind !== 'effects') continue;
       const effects = decodeEffects(entry.payload).map((effect) => this.#edits.resolve(effect));
       const appendedAtMicros = this.appendedAtMicros(entry);

@@ -36,6 +36,8 @@ export class MemberChecker {
   /** All configuration entries that any log ever contained, ordered by index. */
   readonly #changes: Change[] = [];
   readonly #committed = new Map<number, Change>();
+  /** By index: the term of the leader that has committed the change. */
+  readonly #commitTerms = new Map<number, number>();
   /** For each term, the votes that reached a disk. */
   readonly #votes = new Map<number, Map<ReplicaId, ReplicaId>>();
   readonly #removed = new Set<number>();
@@ -81,11 +83,14 @@ export class MemberChecker {
     this.#changes.splice(at, 0, { index, term, configuration });
   }
 
-  /** Returns whether a configuration entry withdraws the leader's own joint configuration. */
+  /**
+   * Returns whether a configuration entry withdraws the leader's own joint configuration. A deposed
+   * leader may do so after its successor has committed that, because it can commit nothing more.
+   */
   #isWithdrawal(log: ReplicaLog, { index, term, configuration }: Change): boolean {
     const joint = this.#changeIn(log, index - 1);
     if (joint === undefined || joint.configuration.outgoing.length === 0) return false;
-    const isOwn = joint.term === term && !this.#committed.has(joint.index);
+    const isOwn = joint.term === term && this.#commitTerms.get(joint.index) !== term;
     return isOwn && isEqual(configuration, this.configurationOf(log, joint.index - 1));
   }
 
@@ -153,10 +158,11 @@ export class MemberChecker {
   }
 
   /** Records a committed entry. */
-  committed({ index, term }: Entry): void {
+  committed({ index, term }: Entry, inTerm: number): void {
     const change = this.#changes.find((one) => one.index === index && one.term === term);
     if (change === undefined) return;
     this.#committed.set(index, change);
+    this.#commitTerms.set(index, inTerm);
     this.changeCount += 1;
   }
 }
